@@ -1,4 +1,6 @@
-"""Write an actor of your own: a class that the cluster runs in a process of its own, on one or more hosts.
+"""The API for user actors, which are classes that the cluster runs in processes of their own.
+
+An actor runs on one or more hosts.
 
 from quaestor_actors.actor import Actor, Sender
 
@@ -29,14 +31,17 @@ _CAPABILITIES_ATTRIBUTE = "_quaestor_requires"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sender:
-    """The sender of a message. `Actor.tell` accepts it as long as the sender's process lives, also later."""
+    """The sender of a message, which `Actor.tell` accepts for as long as the sender's process lives."""
 
     name: str = ""
-    """The name of an actor, with its host if there are several: `Thermometer@a3`; empty: a program outside the tree."""
+    """The sending actor's name, or "" if the sender is a program outside the supervision tree.
+
+    With several hosts the name includes the host, as in `Thermometer@a3`.
+    """
     address: Any = field(default=None, repr=False)
     """The Thespian address for an answer."""
     request_id: str = ""
-    """The id of a program's request; empty if no program waits for an answer."""
+    """The id of a program's request, or "" if no program waits for an answer."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,7 +52,7 @@ class Undelivered:
     """The name of the receiver."""
     message: Any
     reason: str
-    """The reason why the message did not arrive, for people."""
+    """The human-readable reason why the message did not arrive."""
 
 
 class Surroundings(Protocol):
@@ -57,7 +62,7 @@ class Surroundings(Protocol):
     log: logging.Logger
 
     def tell(self, to: str | Sender, message: Any) -> None:
-        """Send a message."""
+        """Send a message to an actor, or to the sender of an earlier message."""
 
     def reply(self, message: Any) -> None:
         """Answer the message that is being handled."""
@@ -66,7 +71,7 @@ class Surroundings(Protocol):
         """Arrange, or cancel, a call of `on_wake`."""
 
     def watch(self, descriptor: int, handler: Callable[[], None]) -> None:
-        """Watch a descriptor."""
+        """Call a handler whenever a file descriptor is readable."""
 
     def unwatch(self, descriptor: int) -> None:
         """Stop watching a descriptor."""
@@ -102,13 +107,13 @@ class Actor:
         self.log.warning("a message to %s was not delivered: %s", undelivered.to, undelivered.reason)
 
     def on_stop(self) -> None:
-        """Release resources when the cluster or a changed configuration ends this actor. It has 5 seconds."""
+        """Release resources, within 5 seconds, when the cluster or a changed configuration ends this actor."""
 
     # Methods that a class may call, only from the thread in which its own methods run
 
     @property
     def name(self) -> str:
-        """The name of this actor: `Thermometer`, or `Thermometer@a3` if there are several hosts."""
+        """The name of this actor, such as `Thermometer`, or `Thermometer@a3` if there are several hosts."""
         return self._surroundings.name
 
     @property
@@ -147,7 +152,10 @@ class Actor:
         self._surroundings.wake_in(seconds, key)
 
     def watch(self, descriptor: int, handler: Callable[[], None]) -> None:
-        """Call a handler whenever a descriptor is readable: a socket, a device, or an eventfd from a thread."""
+        """Call a handler whenever a file descriptor is readable.
+
+        It may be a socket, a device, or an eventfd from a thread.
+        """
         self._surroundings.watch(descriptor, handler)
 
     def unwatch(self, descriptor: int) -> None:
@@ -155,12 +163,17 @@ class Actor:
         self._surroundings.unwatch(descriptor)
 
     def finish(self) -> None:
-        """End this actor, as its work is done. With `restart: transient` or `temporary` it is not restarted."""
+        """End this actor because its work is done.
+
+        With `restart: transient` or `temporary` it is not restarted.
+        """
         self._surroundings.finish()
 
 
 def requires(*capabilities: str) -> Callable[[Decorated], Decorated]:
-    """Run a class only on hosts with these capabilities, in addition to those that its configuration requires.
+    """Return a decorator that restricts an actor class to hosts with these capabilities.
+
+    They apply in addition to those that its configuration requires.
 
     The configuration lists the `capabilities` of each host. In a cluster without hosts the class runs on its one
     machine.

@@ -1,4 +1,4 @@
-"""All errors that this project raises on purpose, in one small tree.
+"""The exception classes for all errors that this project raises on purpose.
 
 An error has its facts as fields, and builds its message from them. The command line maps each class to an exit code, in
 `quaestor_actors.operations.exit_codes`.
@@ -20,28 +20,34 @@ class ConfigFault:
 
     file: str
     line: int
-    """The line number, from 1; 0 when the error concerns the file as a whole."""
+    """The line number from 1, or 0 if the error concerns the file as a whole."""
     column: int
-    """The column number, from 1; 0 when the error concerns the file as a whole."""
+    """The column number from 1, or 0 if the error concerns the file as a whole."""
     path: str
-    """The place in the document, e.g. `agents[1].ports[0]`; empty for the document itself."""
+    """The place in the document, such as `agents[1].ports[0]`, or "" for the document itself."""
     message: str
     may_pass: bool = False
-    """Whether the error may be temporary: the file may be correct, and a prerequisite may appear soon."""
+    """Whether the error may be temporary, because a missing prerequisite may appear soon.
+
+    The file itself may be correct.
+    """
     is_lack: bool = False
-    """Whether this machine misses a prerequisite for a part of the cluster. At a start this is only a warning."""
+    """Whether the error is a prerequisite for a part of the cluster that is missing on this machine.
+
+    When the cluster starts, this is only a warning.
+    """
 
     def __str__(self) -> str:
-        """Return `file:line:column: path: message`. Editors can jump to such a place."""
+        """Format the error as `file:line:column: path: message`, to which editors can jump."""
         place = self.file if self.line == 0 else f"{self.file}:{self.line}:{self.column}"
         return ": ".join(part for part in (place, self.path, self.message) if part)
 
 
 class ConfigError(QuaestorError):
-    """The configuration cannot be used; `faults` has all of its errors, in file order."""
+    """The configuration cannot be used. `faults` has all of its errors, in file order."""
 
     def __init__(self, faults: tuple[ConfigFault, ...], spec: Any = None, configuration: Any = None) -> None:
-        """Take all errors at once, so that one run shows them all.
+        """Store all errors of a configuration, so that one run can show them all.
 
         Args:
             faults: at least one error.
@@ -59,16 +65,19 @@ class ConfigError(QuaestorError):
 
     @property
     def leading_file(self) -> str:
-        """The file of the cluster or the balancer. The errors may be in other files, which it names."""
+        """The path of the main configuration file of the cluster or the balancer.
+
+        The errors may be in other files that it names.
+        """
         return next(iter(self.read.files), self.faults[0].file) if self.read is not None else self.faults[0].file
 
     @property
     def may_pass(self) -> bool:
-        """Whether the same files may be usable in a moment."""
+        """Whether all errors may be temporary, so that the same files may be usable in a moment."""
         return bool(self.faults) and all(problem.may_pass for problem in self.faults)
 
     def __reduce__(self) -> tuple[type[ConfigError], tuple[tuple[ConfigFault, ...], Any, Any]]:
-        """Pickle the errors, not their text."""
+        """Pickle the exception by its constructor arguments instead of its text."""
         return type(self), (self.faults, self.spec, self.read)
 
 
@@ -77,11 +86,14 @@ class NotRunningError(QuaestorError):
 
 
 class ConflictError(QuaestorError):
-    """A request conflicts with the current state: the cluster runs already, or a port is taken."""
+    """A request conflicts with the current state, for example because a port is taken.
+
+    Another example is a cluster that runs already.
+    """
 
 
 class SpawnError(QuaestorError):
-    """The process of a member could not be started; the message names the executable and the reason."""
+    """The process of a member could not be started. The message names the executable and the reason."""
 
 
 class OperationError(QuaestorError):
@@ -89,7 +101,7 @@ class OperationError(QuaestorError):
 
 
 class ActorClassError(QuaestorError):
-    """A user's class cannot be an actor; the message names the class and the reason."""
+    """A user's class cannot be used as an actor. The message names the class and the reason."""
 
 
 class ActorModuleMissingError(ActorClassError):
@@ -97,25 +109,28 @@ class ActorModuleMissingError(ActorClassError):
 
 
 class MessageError(QuaestorError):
-    """A message cannot be sent or read: it cannot be pickled, it is too large, or the receiver lacks its class."""
+    """An actor's message cannot be sent or read.
+
+    It cannot be pickled, it is too large, or the receiver does not have its class.
+    """
 
 
 class AskError(QuaestorError):
     """A user's actor was not found, or did not answer. The subclasses name the cause."""
 
     def __init__(self, name: str, reason: str) -> None:
-        """Take the name of the actor, as the caller gave it, and the reason."""
+        """Store the actor's name as the caller gave it, and the reason for the failure."""
         super().__init__(f"{name}: {reason}")
         self.name = name
         self.reason = reason
 
     def __reduce__(self) -> tuple[type[AskError], tuple[str, str]]:
-        """Pickle the fields, not the text."""
+        """Pickle the exception by its name and reason instead of its text."""
         return type(self), (self.name, self.reason)
 
 
 class NoSuchActorError(AskError):
-    """No actor, or no host, has this name."""
+    """There is no actor, or no host, with the requested name."""
 
 
 class HostLostError(AskError):
@@ -123,7 +138,7 @@ class HostLostError(AskError):
 
 
 class NoAnswerError(AskError):
-    """No answer came in time. The actor may or may not have handled the message."""
+    """The actor did not answer in time. It may or may not have handled the message."""
 
 
 class ActorFailedError(AskError):

@@ -32,7 +32,7 @@ def run_cluster(
     source: ConfigurationSource | None = None,
     ready: Callable[[str], None] | None = None,
 ) -> int:
-    """Run a cluster in the foreground until SIGTERM or SIGINT; return the exit code.
+    """Run a cluster in the foreground until SIGTERM or SIGINT, and return the exit code.
 
     Args:
         spec: the cluster's specification.

@@ -1,4 +1,4 @@
-"""Ask the user actors of a running cluster, from any Python program on one of its machines.
+"""Sends messages to the user actors of a running cluster from any Python program on its machines.
 
 from quaestor_actors.remote import connect
 
@@ -43,13 +43,16 @@ from quaestor_actors.transport.running_clusters import find_own_cluster, load_cl
 TIMEOUT_S = 5.0
 
 LOOKUP_S = 1.0
-"""The time between two lookups of an actor that does not answer."""
+"""The seconds between two address lookups of an actor that has not answered yet."""
 
 LOOKUP_TIMEOUT_S = 1.5
-"""How long the root may take to find an actor. It asks other hosts for at most a second."""
+"""The seconds that the root actor may take to look up an actor's address.
+
+It asks other hosts for at most a second.
+"""
 
 CHECK_S = 0.1
-"""The time between two checks whether an address still exists."""
+"""The seconds between two checks of whether the asked actor's address still exists."""
 
 RETRY_S = 0.1
 
@@ -158,7 +161,7 @@ class RemoteCluster:
     # Finding the actor
 
     def _find_actor(self, name: str, deadline: float, timeout_s: float) -> FindActorReply:
-        """Return the address of an actor as soon as it is running."""
+        """Look up an actor repeatedly until it is running, and return the reply with its address."""
         last_error = f"its cluster {self._directory.name!r} does not answer"
         while (now := time.monotonic()) < deadline:
             located = self._look_up_once(name, min(deadline, now + LOOKUP_TIMEOUT_S))
@@ -179,7 +182,10 @@ class RemoteCluster:
         return None
 
     def _begin_lookup(self, name: str) -> str | None:
-        """Ask the root for an actor's address; return the request's id, or None if there is no root at the moment."""
+        """Send the root actor a request for an actor's address, and return the request's id.
+
+        Return None if there is no root at the moment.
+        """
         try:
             # The root may have been replaced since the last lookup.
             record = require_system_record(self._directory)
@@ -195,7 +201,7 @@ class RemoteCluster:
     def _send_and_await_answer(
         self, name: str, found: FindActorReply, envelope: ActorEnvelope, deadline: float, timeout_s: float
     ) -> ActorAnswer | None:
-        """Return the answer of an actor; None if the actor had ended before it got the message."""
+        """Send a message to an actor and return its answer, or None if the actor ended before getting it."""
         is_address_gone = self._connection.start_send(found.address, envelope)
         lookup_id, lookup_at = None, time.monotonic() + LOOKUP_S
         while (now := time.monotonic()) < deadline:

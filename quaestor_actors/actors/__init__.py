@@ -1,1 +1,4 @@
-"""The actors of the tree: thin shells around the pure core. Their messages are in `messages`."""
+"""The actors of the supervision tree, which do the I/O around the pure logic in `core`.
+
+Their messages are in `messages`.
+"""

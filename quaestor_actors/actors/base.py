@@ -1,4 +1,4 @@
-"""The base classes of the actors in the tree: crash reports, wakeups by key, watched descriptors, and the log.
+"""The base classes of all actors, with crash reports, timers, file descriptor watching and logging.
 
 A `TreeActor` runs in a process of its own (`ProcessActor`), or shares the process of a carrier with other actors
 (`actors.carrier.CarriedActor`). `ProcessActor` works around three traps of Thespian:
@@ -46,7 +46,7 @@ MAX_BATCH_SIZE = 100
 
 
 class TreeActor:
-    """An actor that has an identity and reports to its parent.
+    """The base class of the actors in the supervision tree, each of which reports to its parent.
 
     A subclass implements `receive`, and calls `begin` with the identity from its first message. It also has `send`.
     """
@@ -59,7 +59,10 @@ class TreeActor:
     """The function that sends a message to an address."""
 
     def begin(self, identity: ActorIdentity, parent: ActorAddress) -> None:
-        """Set the identity. From here on the parent gets a report of a crash."""
+        """Set this actor's identity and parent.
+
+        From here on, a crash is reported to the parent.
+        """
         self.identity = identity
         self.parent = parent
         self.log = logging.getLogger(identity.name)
@@ -69,11 +72,14 @@ class TreeActor:
         raise NotImplementedError
 
     def on_wake(self, key: str) -> None:
-        """Handle a wakeup that `wake_at` arranged."""
+        """Handle a timer that was scheduled with `wake_at`."""
         raise NotImplementedError
 
     def on_descriptors_handled(self) -> None:
-        """Do nothing by default. Called once after the handlers of all readable descriptors have run."""
+        """Run after the handlers of all readable file descriptors have run.
+
+        This hook does nothing by default.
+        """
 
     def on_exit(self) -> None:
         """Release resources just before the actor ends."""
@@ -87,7 +93,10 @@ class TreeActor:
         raise NotImplementedError
 
     def wake_at(self, key: str, at: float | None) -> None:
-        """Call `on_wake(key)` at this monotonic time instead of any earlier one for the key; None cancels it."""
+        """Schedule a call of `on_wake(key)` at a monotonic time, or cancel it if the time is None.
+
+        The time replaces any that was set for the key before.
+        """
         raise NotImplementedError
 
     def flush(self) -> None:
@@ -109,10 +118,13 @@ class TreeActor:
 
 
 class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no type information
-    """An actor with a process of its own."""
+    """An actor that runs in its own operating system process."""
 
     def __init__(self) -> None:
-        """Take no arguments, as Thespian passes none. The first message brings them."""
+        """Create the actor without an identity, which arrives in its first message.
+
+        Thespian passes no arguments to a constructor.
+        """
         super().__init__()
         self._wakeups = WakeupQueue()
         self._timer = self.env.make(Timer)
@@ -125,21 +137,27 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
         self._is_ending = False
 
     def begin(self, identity: ActorIdentity, parent: ActorAddress) -> None:
-        """Set the identity, and name the process."""
+        """Set this actor's identity and parent, and the title of its process."""
         super().begin(identity, parent)
         self.env.set_title(f"quaestor: {identity.cluster}: {identity.name}")
         self.env.log_to_stderr(identity.log_level)
         self.log = logging.getLogger(identity.name)
 
     def on_wake(self, key: str) -> None:
-        """Handle a wakeup that `wake_at` arranged."""
+        """Handle a timer that was scheduled with `wake_at`."""
         raise NotImplementedError
 
     def on_log_level(self, message: SetLogLevel) -> None:
-        """Pass a new log level on to the children. By default there are none."""
+        """Pass a new log level on to this actor's children.
+
+        By default there are no children.
+        """
 
     def on_messages_handled(self) -> None:
-        """Do nothing by default. Called once after each message or batch of messages."""
+        """Run after each message or batch of messages has been handled.
+
+        This hook does nothing by default.
+        """
 
     def on_crash(self, reason: str) -> None:
         """Report the crash to actors other than the parent, just before the process ends."""
@@ -154,7 +172,7 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
             super().send(target, message)
 
     def post(self, process: ActorAddress, message: Any) -> None:
-        """Queue a message for an actor of the tree. It is sent in a batch after the current handler.
+        """Queue a message for another actor, to be sent in a batch after the current handler returns.
 
         A carrier and its parent have hundreds of messages for each other at once, and each frame is costly.
         """
@@ -186,7 +204,10 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
             self._descriptors.remove(descriptor)
 
     def wake_at(self, key: Hashable, at: float | None) -> None:
-        """Call `on_wake(key)` at this monotonic time instead of any earlier one for the key; None cancels it."""
+        """Schedule a call of `on_wake(key)` at a monotonic time, or cancel it if the time is None.
+
+        The time replaces any that was set for the key before.
+        """
         self._wakeups.set(key, at)
         self._set_timer()
 
@@ -212,7 +233,10 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
         self.send(self.myAddress, ActorExitRequest(recursive=True))
 
     def receiveMessage(self, message: Any, sender: ActorAddress) -> ThespianWatch | None:  # noqa: N802 - Thespian's name
-        """Route one message of the actor system. An exception ends the actor, which reports it to its parent."""
+        """Dispatch one message from Thespian to its handler.
+
+        An exception ends the actor, which reports it to its parent.
+        """
         if isinstance(message, ActorExitRequest):
             self.on_exit()
             return None

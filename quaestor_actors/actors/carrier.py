@@ -1,4 +1,6 @@
-"""A carrier: an actor whose process runs many other actors, because a process for each of them would take 8 MB.
+"""The carrier, an actor that runs many other actors in its process to save memory.
+
+A process for each of them would take 8 MB.
 
 Each carried actor has its own identity, incarnation, wakeups and descriptors. An exception ends that actor alone. Its
 supervisor is still the one that created it, here the carrier's own parent, and it supervises a carried actor like any
@@ -39,7 +41,10 @@ class CarriedActor(TreeActor):
     _carrier: Carrier
 
     def __init__(self) -> None:
-        """Take no arguments. The first message brings them."""
+        """Create the actor without an identity.
+
+        Its arguments arrive in the first message.
+        """
         self._handlers_by_fd: dict[int, Callable[[], None]] = {}
         self._wake_keys: set[str] = set()
 
@@ -49,7 +54,7 @@ class CarriedActor(TreeActor):
         self.begin(identity, carrier.parent)
 
     def send(self, target: ActorAddress | CarriedAddress, message: Any) -> None:
-        """Send a message after the current handler, in a batch with those of other carried actors."""
+        """Queue a message, which the carrier sends in a batch after the current handler returns."""
         if isinstance(target, CarriedAddress):
             self._carrier.send(target, message)
         else:
@@ -70,19 +75,22 @@ class CarriedActor(TreeActor):
             self._carrier.unwatch(descriptor)
 
     def wake_at(self, key: str, at: float | None) -> None:
-        """Call `on_wake(key)` at this monotonic time instead of any earlier one for the key; None cancels it."""
+        """Schedule a call of `on_wake(key)` at a monotonic time, or cancel it if the time is None.
+
+        The time replaces any that was set for the key before.
+        """
         self._wake_keys.add(key)
         self._carrier.wake_at((self, key), at)
 
     def compute_once_per_handler(self, key: Hashable, compute: Callable[[], Any]) -> Any:
-        """Return the result of a function, cached for all actors of this carrier during the current handler.
+        """Return a function's result, cached for all actors of the carrier while it handles one message.
 
         Scanning the whole machine for each of hundreds of actors would take seconds.
         """
         return self._carrier.compute_once_per_handler(key, compute)
 
     def get_shared_part(self, factory: Callable[[Carrier], Part]) -> Part:
-        """Return an object that all actors of this carrier share. The first request creates it."""
+        """Return an object that all actors of this carrier share, creating it on first use."""
         return self._carrier.get_shared_part(factory)
 
     def end(self) -> None:
@@ -90,7 +98,10 @@ class CarriedActor(TreeActor):
         self._carrier.discard(self)
 
     def release_resources(self) -> None:
-        """Release the resources that the end of a process would release, such as descriptors and wakeups."""
+        """Release this actor's file descriptors, timers and other resources.
+
+        For an actor with its own process, the end of the process does that.
+        """
         self.on_exit()
         for descriptor in list(self._handlers_by_fd):
             self.unwatch(descriptor)
@@ -112,20 +123,20 @@ class Carrier(ProcessActor):
 
     @property
     def carried_actors(self) -> dict[str, CarriedActor]:
-        """The actors that run here, by name."""
+        """The actors that run in this carrier, by name."""
         return dict(self._carried_actors)
 
     def carries(self, actor: CarriedActor) -> bool:
-        """Return whether an actor runs here."""
+        """Return whether an actor runs in this carrier."""
         return self._carried_actors.get(actor.identity.name) is actor
 
     def receiveMessage(self, message: Any, sender: ActorAddress) -> ThespianWatch | None:  # noqa: N802 - Thespian's name
-        """Clear the handler cache, and handle one message or a batch of messages."""
+        """Handle one message or batch from Thespian, starting with an empty cache of computed results."""
         self._handler_cache.clear()
         return super().receiveMessage(message, sender)
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
-        """Handle messages of the parent, and pass on those to the carried actors."""
+        """Handle the parent's requests, and forward the messages that are addressed to carried actors."""
         match message:
             case StartCarrier():
                 self.begin(message.identity, sender)
@@ -150,7 +161,10 @@ class Carrier(ProcessActor):
                 self.log.warning("unexpected message %s", type(message).__name__)
 
     def on_wake(self, key: Any) -> None:
-        """Wake up a carried actor, or a shared part, whose key is the function to call."""
+        """Pass an expired timer on to the carried actor or shared object that set it.
+
+        The key of a shared object's timer is the function to call.
+        """
         if callable(key):
             key()
             return
@@ -158,24 +172,30 @@ class Carrier(ProcessActor):
         self._run_for_actor(actor, partial(actor.on_wake, own_key))
 
     def handle_readable(self, actor: CarriedActor, handler: Callable[[], None]) -> None:
-        """Call the handler of a carried actor's descriptor."""
+        """Call a carried actor's handler for a readable file descriptor."""
         self._actors_with_readable_fds[actor] = None
         self._run_for_actor(actor, handler)
 
     def on_descriptors_handled(self) -> None:
-        """Let each actor decide on everything that happened to it at the same time."""
+        """Notify each actor that had a readable file descriptor that all its handlers have run.
+
+        The actor can then decide on everything that happened to it at the same time.
+        """
         actors, self._actors_with_readable_fds = self._actors_with_readable_fds, {}
         for actor in actors:
             self._run_for_actor(actor, actor.on_descriptors_handled)
 
     def compute_once_per_handler(self, key: Hashable, compute: Callable[[], Any]) -> Any:
-        """Return the result of a function, cached by key during the current handler."""
+        """Return a function's result, cached by key while the carrier handles the current message."""
         if key not in self._handler_cache:
             self._handler_cache[key] = compute()
         return self._handler_cache[key]
 
     def get_shared_part(self, factory: Callable[[Carrier], Part]) -> Part:
-        """Return the shared object that this factory creates. It lasts as long as the carrier."""
+        """Return the shared object that a factory creates, calling the factory on first use.
+
+        The object lasts as long as the carrier.
+        """
         if factory not in self._shared_parts:
             self._shared_parts[factory] = factory(self)
         return self._shared_parts[factory]  # type: ignore[no-any-return]  # the key says what it is
@@ -193,7 +213,7 @@ class Carrier(ProcessActor):
         self.post(self.parent, CarriedActorEnded(identity=actor.identity))
 
     def _run_for_actor(self, actor: CarriedActor, action: Callable[[], None]) -> None:
-        """Run an action of a carried actor. An exception ends only that actor."""
+        """Run a function for a carried actor, so that an exception ends only that actor."""
         if not self.carries(actor):
             return
         try:

@@ -1,4 +1,4 @@
-"""The child actors of a supervisor: carries out what `core.tree.child_actors` decides.
+"""Creates, watches and stops a supervisor's child actors, as `core.tree.child_actors` decides.
 
 A pidfd on each actor's process reports its end. Thespian's own ChildActorExited is ignored: it may come before the
 process has ended, twice, or for an address that is in use again.
@@ -38,7 +38,10 @@ WAKE_KEY = "children"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChildPlan:
-    """The recipe for one child: its specification, its class, and its first message for a given incarnation."""
+    """The specification, class and first message from which a supervisor creates one child actor.
+
+    `first_message` builds the message for a given incarnation.
+    """
 
     spec: ChildSpec
     actor_class: type[TreeActor]
@@ -72,7 +75,10 @@ class ChildActors:
         self.state: SupervisorState = child_actors.create_supervisor_state(())
 
     def start(self, plans: Sequence[ChildPlan], *, previous: Sequence[ChildPlan]) -> None:
-        """Create every child. `previous` ones are created only to stop leftover processes."""
+        """Create all child actors.
+
+        The children in `previous` are created only to stop leftover processes.
+        """
         self._plans = {plan.spec.name: plan for plan in (*previous, *plans)}
         self.state = child_actors.create_supervisor_state(
             (plan.spec for plan in plans), removed_specs=(plan.spec for plan in previous)
@@ -80,7 +86,7 @@ class ChildActors:
         self._apply_event(child_actors.StartChildren())
 
     def stop(self, *, force: bool, with_leftovers: frozenset[str] = frozenset()) -> None:
-        """Stop every child, in order; `on_stopped` follows.
+        """Stop all child actors in order, and call `on_stopped` when they have stopped.
 
         Args:
             force: whether members get no time to end by themselves.
@@ -89,7 +95,7 @@ class ChildActors:
         self._apply_event(child_actors.StopChildren(force=force, actors_with_leftovers=with_leftovers))
 
     def wake(self) -> None:
-        """Check the children's deadlines, and read the process activity of the overdue children."""
+        """Check which child actors have missed a deadline, and read the activity of their processes."""
         env, now = self._owner.env, self._owner.env.clock()
         overdue = {name: self._find_process(name) for name in child_actors.list_overdue_children(self.state, now)}
         # Hundreds of actors may share a process.
@@ -107,7 +113,7 @@ class ChildActors:
         self._apply_event(event, now)
 
     def reconfigure(self, plans: Iterable[ChildPlan]) -> None:
-        """Replace the set of children. Children that stay configured continue to run."""
+        """Replace the set of child actors, leaving those that stay configured running."""
         plans = list(plans)
         # The plan of a removed child stays: a new incarnation may still have to stop its processes.
         self._plans.update({plan.spec.name: plan for plan in plans})
@@ -128,13 +134,16 @@ class ChildActors:
             self.send(name, message)
 
     def record_sign_of_life(self, name: str) -> None:
-        """Count any message of a child as its liveness answer, which may be queued behind hundreds of others."""
+        """Treat a message from a child as its answer to a pending liveness check.
+
+        The real answer may be queued behind hundreds of other messages.
+        """
         child = self.state.children.get(name)
         if child is not None and child.owes_answer:
             self._apply_event(child_actors.ChildAnswered(name=name, incarnation=child.incarnation))
 
     def check_liveness(self, name: str) -> None:
-        """Ask a child now whether it works, unless an earlier check is still unanswered."""
+        """Send a liveness check to a child now, unless an earlier check is still unanswered."""
         self._apply_event(child_actors.PingRequested(name=name))
 
     def read_activity(self, name: str) -> ProcessActivity | None:
@@ -150,11 +159,11 @@ class ChildActors:
         return self._addresses[name]
 
     def list_addresses(self, names: Iterable[str]) -> list[ActorAddress | CarriedAddress]:
-        """Return the addresses of those of these children that run."""
+        """Return the addresses of the named children that are running."""
         return [address for name in names if (address := self.find_address(name)) is not None]
 
     def handle(self, message: object, sender: ActorAddress) -> bool:
-        """Handle a lifecycle message of a child; return False for any other message."""
+        """Handle a child's lifecycle message, and return whether the message was of that kind."""
         match message:
             case ActorReady(identity=identity, pid=pid):
                 self._on_child_ready(identity, pid, sender)
@@ -262,4 +271,7 @@ class ChildActors:
 
 
 class GaveUpError(Exception):
-    """A supervisor could not keep its actors within the permitted intensity. It ends, and its own parent decides."""
+    """Raised when a supervisor's actors need more restarts than its restart intensity allows.
+
+    The supervisor ends, and its own parent decides what happens next.
+    """

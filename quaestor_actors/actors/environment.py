@@ -1,4 +1,4 @@
-"""The environment of the actors, in one place: clocks, random numbers, processes, ports, adapters.
+"""The clocks, random numbers, processes, ports and adapters through which actors reach the system.
 
 Actors reach it as `self.env`. Tests replace it before they create actors, to run all of them in one process with a
 simulated clock.
@@ -35,7 +35,10 @@ Adapter = TypeVar("Adapter")
 
 
 class ProcessOperations(Protocol):
-    """The operations on processes. `adapters.members.processes` documents each of them."""
+    """The interface through which actors start, watch and signal processes.
+
+    `adapters.members.processes` documents each operation.
+    """
 
     def spawn(
         self, spec: LaunchSpec, *, member: str, port: int | None, environment: Mapping[str, str], log_path: Path
@@ -43,37 +46,43 @@ class ProcessOperations(Protocol):
         """Start a member, or raise a SpawnError."""
 
     def watch(self, process: ProcessId) -> WatchedProcess | None:
-        """Open a descriptor on a live process; None if it has ended."""
+        """Open a pidfd on a process, or return None if the process has ended."""
 
     def watch_pid(self, pid: int) -> WatchedProcess | None:
-        """Open a descriptor on the process that has this pid now; None if there is none."""
+        """Open a pidfd on the process that has this pid now, or return None if there is none."""
 
     def watch_child(self, pid: int) -> WatchedProcess:
-        """Open a descriptor on a child that has not been reaped yet."""
+        """Open a pidfd on a child process that has not been reaped yet."""
 
     def is_stopped(self, pid: int) -> bool:
         """Return whether a process is suspended."""
 
     def kill(self, watched: WatchedProcess, number: signal.Signals = signal.SIGKILL) -> None:
-        """Send a signal to one process, but not to its group."""
+        """Send a signal to one process, but not to its process group."""
 
     def signal_group(self, watched: WatchedProcess, number: signal.Signals) -> None:
-        """Send a signal to a process and its group."""
+        """Send a signal to a process and its process group."""
 
     def reap(self, watched: WatchedProcess) -> ProcessExit:
-        """End the remaining processes of an ended member's group, close its descriptor, and return how it ended."""
+        """Clean up after a member's process has ended, and return how it ended.
+
+        This ends the rest of its process group and closes its pidfd.
+        """
 
     def forget(self, watched: WatchedProcess) -> None:
-        """Close the descriptor of a watched process."""
+        """Close the pidfd of a watched process."""
 
     def find_tagged(self, prefix: str) -> dict[ProcessId, str]:
-        """Return the members whose tag has this prefix, each with the rest of its tag."""
+        """Return the member processes whose environment tag has this prefix, each with the rest of its tag."""
 
     def find_remains(self, prefix: str) -> dict[ProcessId, str]:
-        """Return the orphans that members with this tag prefix have left behind, each with the rest of its tag."""
+        """Return the orphaned processes of the members whose environment tag has this prefix.
+
+        Each comes with the rest of its tag.
+        """
 
     def is_tagged(self, process: ProcessId, prefix: str) -> bool:
-        """Return whether a process is a member whose tag has this prefix."""
+        """Return whether a process is a member whose environment tag has this prefix."""
 
     def listens_on(self, process: ProcessId, port: int) -> bool:
         """Return whether a process can be seen to listen on a port."""
@@ -83,7 +92,10 @@ class ProcessOperations(Protocol):
 
 
 class PortOperations(Protocol):
-    """The queries about ports. `util.ports` documents each of them."""
+    """The interface through which actors check ports and find free ones.
+
+    `util.ports` documents each operation.
+    """
 
     def is_taken(self, host_name: str, port: int) -> bool:
         """Return whether a process listens on a port."""
@@ -116,7 +128,10 @@ def log_to_stderr(level: str = "info") -> None:
 
 
 def get_newest_child_pid(owner: Any) -> int:
-    """Return the pid of the child that an actor created last. Thespian has no public function for it."""
+    """Return the pid of the child actor that an actor created last.
+
+    Thespian has no public function for it.
+    """
     return int(owner._myRef._child_procs[-1].childProc.pid)  # noqa: SLF001 - see above
 
 
@@ -128,13 +143,16 @@ def has_delivered_all(owner: Any, address: ActorAddress) -> bool:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ActorEnvironment:
-    """The clocks, processes, ports and adapters that actors use; by default the real ones. Times are seconds."""
+    """The clocks, processes, ports and adapters that actors use, which tests can replace.
+
+    The defaults are the real ones. Times are in seconds.
+    """
 
     clock: Callable[[], float] = time.monotonic
     boot_clock: Callable[[], float] = read_boot_clock
-    """The clock of the seconds since the machine's boot, suspended time included."""
+    """The function that returns the seconds since the machine booted, including suspended time."""
     wall_clock: Callable[[], float] = time.time
-    """The clock of the seconds since the epoch, for times that people see."""
+    """The function that returns the seconds since the epoch, for times that people see."""
     random_fraction: Callable[[], float] = random.random
     """The source of random numbers from 0 to 1, for jitter. Not for secrets."""
     processes: ProcessOperations = processes
@@ -143,7 +161,7 @@ class ActorEnvironment:
     read_activity: Callable[[ProcessId], ProcessActivity | None] = read_activity
     """The function that returns the current activity of an actor's process, or None if it has ended."""
     measure_own_busy_s: Callable[[], float] = measure_own_busy_s
-    """The function that returns how long this process has had work to do since its start."""
+    """The function that returns the seconds for which this process has been busy since it started."""
     measure_longest_cpu_wait_s: Callable[[int], float] = measure_longest_cpu_wait_s
     """The function that returns how long a member has waited for a CPU since its start."""
     has_delivered_all: Callable[[Any, ActorAddress], bool] = has_delivered_all
@@ -152,5 +170,5 @@ class ActorEnvironment:
     log_to_stderr: Callable[[str], None] = log_to_stderr
 
     def make(self, adapter: Callable[P, Adapter], /, *args: P.args, **kwargs: P.kwargs) -> Adapter:
-        """Create an adapter: a timer, a mailbox, a thread, or a connection."""
+        """Create an adapter, such as a timer, a mailbox, a thread or a connection."""
         return adapter(*args, **kwargs)

@@ -1,4 +1,4 @@
-"""The event ring of one actor. If the file cannot be written, the events wait in memory."""
+"""Writes an actor's events to its event log file, and buffers them in memory while writing fails."""
 
 from __future__ import annotations
 
@@ -13,17 +13,20 @@ from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
 
 MAX_PENDING_EVENTS = 1000
-"""The maximum number of events that wait in memory. Older ones are dropped, and an event records how many."""
+"""The maximum number of unwritten events that are buffered in memory.
+
+Older ones are dropped, and an event records how many.
+"""
 
 RETRY_S = 1.0
 WAKE_KEY = "events"
 
 
 class EventRing:
-    """Records the events of an actor and of what it supervises."""
+    """Writes the events of an actor, and of what it supervises, to the actor's event log file."""
 
     def __init__(self, owner: TreeActor, path: Path) -> None:
-        """Write to this file, and log in the owner's log if that fails.
+        """Create a recorder for an event log file, which reports write errors in the owner's log.
 
         The owner gets `WAKE_KEY` while events wait, and calls `write(())`.
         """
@@ -32,7 +35,10 @@ class EventRing:
         self._pending_events: deque[Event] = deque(maxlen=MAX_PENDING_EVENTS)
         self._dropped_count = 0
         self._unconfirmed_events: tuple[Event, ...] = ()
-        """The events of a timed-out write that may still take effect. Only repeating the call shows whether it has."""
+        """The events of a write that timed out and may still succeed.
+
+        Only repeating the call shows whether it has.
+        """
         self._retry_at = 0.0
 
     @property
@@ -41,7 +47,10 @@ class EventRing:
         return self._owner.env.wall_clock()
 
     def write(self, events: Iterable[Event]) -> None:
-        """Write these events and the waiting ones. Only the first of several failures is logged."""
+        """Append these events and any buffered ones to the event log file.
+
+        Only the first of several failures is logged.
+        """
         had_failed = bool(self._pending_events or self._unconfirmed_events)
         for event in events:
             self._dropped_count += len(self._pending_events) == MAX_PENDING_EVENTS

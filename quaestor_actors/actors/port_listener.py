@@ -1,4 +1,4 @@
-"""Listening on a port, for the actors with an HTTP server."""
+"""Opens the listening port of an actor's HTTP server, and retries while the port is taken."""
 
 from __future__ import annotations
 
@@ -14,10 +14,15 @@ LISTEN_RETRY_S = 5.0
 
 
 class PortListener:
-    """Makes an actor's server listen. If the port is taken, it reports that and tries again later."""
+    """Makes an actor's HTTP server listen on its port, and retries while the port is taken.
+
+    It reports each change of the outcome to the actor's parent.
+    """
 
     def __init__(self, owner: TreeActor, start: Callable[[], None], address: str) -> None:
-        """Store the arguments. The owner calls `listen` at its start, and for the key WAKE_KEY.
+        """Create the listener without opening the port.
+
+        The owner calls `listen` at its start, and for the key WAKE_KEY.
 
         Args:
             owner: the actor.
@@ -30,7 +35,7 @@ class PortListener:
         self._last_error: str | None = None
 
     def listen(self) -> None:
-        """Try to listen, and report the outcome if it differs from the previous one."""
+        """Try to open the server's port, and report the outcome to the parent actor if it has changed."""
         problem = ""
         try:
             self._start_server()

@@ -1,4 +1,4 @@
-"""The process of a user actor: it loads the user's class, and carries out what the user's object calls."""
+"""The actor that loads a user's actor class and runs one instance of it in its own process."""
 
 from __future__ import annotations
 
@@ -27,11 +27,14 @@ from quaestor_actors.errors import ActorClassError, MessageError
 from quaestor_actors.util.directory_names import resolve_release_directory
 
 DELIVERY_TIMEOUT_S = 5.0
-"""The time for which messages wait for an actor that is not running, before they count as undelivered."""
+"""The seconds for which messages wait for an actor that is not running before they are undelivered."""
 
 RETRY_S = 0.2
 ADDRESS_CACHE_S = 1.0
-"""The time for which an address is used without a new lookup. A replaced actor may lose messages meanwhile."""
+"""The seconds for which a recipient's address is cached.
+
+A replaced actor may lose messages meanwhile.
+"""
 
 _USER_WAKE_PREFIX = "own "
 _LOOKUP_WAKE_KEY = "find"
@@ -39,7 +42,7 @@ _LOOKUP_WAKE_KEY = "find"
 
 @dataclass(slots=True, kw_only=True)
 class _Recipient:
-    """An actor that this one sends messages to."""
+    """The cached address and the unsent messages of one actor to which the user's actor sends."""
 
     unsent_messages: list[tuple[Any, bytes]] = field(default_factory=list)
     """The messages that wait for the recipient's address, with their pickled forms."""
@@ -48,14 +51,14 @@ class _Recipient:
     address: ActorAddress | None = None
     address_expires_at: float = 0.0
     request_id: str = ""
-    """The id of the running lookup; empty if there is none."""
+    """The id of the pending lookup of the recipient's address, or empty if there is none."""
     next_lookup_at: float | None = None
     give_up_at: float = 0.0
     last_error: str = "no answer"
 
 
 class UserActor(ProcessActor):
-    """Runs one object of the user's class."""
+    """The actor that runs one instance of a user's actor class."""
 
     name: str
     _actor: Actor
@@ -69,7 +72,7 @@ class UserActor(ProcessActor):
         self._lookup_count = 0
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
-        """Handle messages of the root, and those for the user's object."""
+        """Handle a message from the root actor, or deliver a message to the user's object."""
         match message:
             case StartUserActor():
                 self._start(message, sender)
@@ -84,7 +87,7 @@ class UserActor(ProcessActor):
                 self.log.warning("unexpected message %s", type(message).__name__)
 
     def on_wake(self, key: str) -> None:
-        """Wake the user's object, or look up receivers again."""
+        """Pass an expired timer on to the user's object, or retry the lookups of recipients' addresses."""
         if key == _LOOKUP_WAKE_KEY:
             self._repeat_lookups()
         else:
@@ -119,7 +122,10 @@ class UserActor(ProcessActor):
         self._sender = None
 
     def receiveMessage(self, message: Any, sender: ActorAddress) -> ThespianWatch | None:  # noqa: N802 - Thespian's name
-        """Route one message of the actor system. While this actor ends, messages are left for its successor."""
+        """Dispatch one message from Thespian to its handler.
+
+        While this actor ends, it refuses messages, which leaves them for its next incarnation.
+        """
         if self._is_ending and isinstance(message, ActorEnvelope):
             self._refuse_unprocessed(message, sender, f"{self.name} is ending")
         return super().receiveMessage(message, sender)
@@ -138,7 +144,10 @@ class UserActor(ProcessActor):
         return str(error) if isinstance(error, ActorClassError) else super().describe_exception(error)
 
     def on_crash(self, reason: str) -> None:
-        """Refuse the message that was being handled. The parent has got its report, so a new lookup finds the crash."""
+        """Tell the sender of the current message that this actor has crashed.
+
+        The parent already has its report, so a new lookup finds the crash.
+        """
         if self._sender is not None:
             self._refuse_request(self._sender, f"{self.name} crashed: {reason}")
 
@@ -159,11 +168,11 @@ class UserActor(ProcessActor):
         self.tell(self._sender, message)
 
     def wake_in(self, seconds: float | None, key: str) -> None:
-        """Arrange a call of `on_wake`; see `Actor.wake_in`."""
+        """Schedule a call of the user's `on_wake` after a delay; see `Actor.wake_in`."""
         self.wake_at(_USER_WAKE_PREFIX + key, None if seconds is None else self.env.clock() + seconds)
 
     def finish(self) -> None:
-        """End gracefully; see `Actor.finish`."""
+        """End this actor gracefully; see `Actor.finish`."""
         self.send(self.parent, ActorStopped(identity=self.identity))
         self.end()
 

@@ -1,4 +1,7 @@
-"""The times at which an actor wants to wake up, by key. The earliest is known at once, however many there are."""
+"""A priority queue of an actor's timers, each of which has a key.
+
+The earliest time is known at once, however many there are.
+"""
 
 from __future__ import annotations
 
@@ -17,11 +20,14 @@ class WakeupQueue:
         """Create an empty queue."""
         self._times: dict[Hashable, float] = {}
         self._heap: list[tuple[float, int, Hashable]] = []
-        """The heap of the times. An entry is valid only while its key still has that time."""
+        """The min-heap of the wakeup times and their keys.
+
+        An entry is valid only while its key still has that time.
+        """
         self._sequence_numbers = count()
 
     def set(self, key: Hashable, at: float | None) -> None:
-        """Set the time of a key instead of any earlier one; None removes it."""
+        """Set or replace the wakeup time of a key, or remove the key if the time is None."""
         if self._times.get(key) == at:
             return
         if at is None:
@@ -36,13 +42,16 @@ class WakeupQueue:
 
     @property
     def earliest(self) -> float | None:
-        """The earliest time; None if no key has one."""
+        """The earliest wakeup time, or None if the queue is empty."""
         while self._heap and self._times.get(self._heap[0][2]) != self._heap[0][0]:
             heapq.heappop(self._heap)
         return self._heap[0][0] if self._heap else None
 
     def pop_due_keys(self, now: float) -> Iterator[Hashable]:
-        """Yield each key whose time has come, and forget its time. The caller may change times meanwhile."""
+        """Remove and yield each key whose wakeup time has come.
+
+        The caller may change times meanwhile.
+        """
         due = []
         while (at := self.earliest) is not None and at <= now:
             due.append((heapq.heappop(self._heap)[2], at))

@@ -1,1 +1,1 @@
-"""`quaestor chaos`: faults for a test cluster, by a plan that depends on a seed, and checks that it recovers."""
+"""`quaestor chaos`, which injects seeded random faults into a test cluster and checks that it recovers."""

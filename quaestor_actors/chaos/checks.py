@@ -1,4 +1,4 @@
-"""The checks of a run: pure functions that return a sentence for each violation."""
+"""Pure functions that check the invariants of a chaos run and describe each violation."""
 
 from __future__ import annotations
 
@@ -21,33 +21,39 @@ from quaestor_actors.core.states import (
 )
 
 MAX_STALE_ANSWER_S = 2.0
-"""The seconds for which answers may name a dead member. Milliseconds are usual, but machines get busy."""
+"""The seconds for which the balancer may still hand out a dead member.
+
+Milliseconds are usual, but machines get busy.
+"""
 BALANCER_CHECK_DELAY_S = 1.0
-"""The seconds of silence after which a balancer checks a location it has named (docs/balancer.md)."""
+"""The seconds without a report after which a balancer checks a location it has handed out.
+
+See docs/balancer.md.
+"""
 MAX_ANSWER_GAP_S = 5.0
-"""The longest time that clients may wait for an answer, unless a fault affects the balancer."""
+"""The most seconds that clients may go without a discovery answer, unless a fault affects the balancer."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClientAnswer:
-    """An answer from the balancer to a client."""
+    """The balancer's answer to one discovery request of the chaos client."""
 
     asked_at: float
     answered_at: float
-    """The time of the answer. Like `asked_at`, it is in monotonic seconds."""
+    """The monotonic time at which the answer arrived, on the same clock as `asked_at`."""
     service: str
     ports: frozenset[int]
 
 
 class StaleAnswerChecker:
-    """Checks that answers name only live members, except for the time that the cluster needs to notice a death.
+    """The checker that the balancer hands out only live members, after a grace period for noticing a death.
 
     A port is dead from the first snapshot in which no running process has it, until a snapshot in which one has it
     again. An answer is judged with the next snapshot, so that those before and after it count.
     """
 
     def __init__(self, *, response_timeout_s: float) -> None:
-        """Begin without answers and snapshots.
+        """Create a checker that has seen no answers and no process snapshots.
 
         Args:
             response_timeout_s: the balancer omits a location that does not answer it within this time.
@@ -58,17 +64,20 @@ class StaleAnswerChecker:
         self._hung_since: dict[int, float] = {}
         self._pending_answers: deque[ClientAnswer] = deque()
         self.checks_valid_since = -math.inf
-        """The time until which a fault may have prevented correct answers. An earlier death counts from here."""
+        """The time from which the balancer's answers must be correct again after a fault.
+
+        An earlier death counts from this time.
+        """
 
     def add_answer(self, answer: ClientAnswer) -> None:
-        """Add an answer; it is judged with the next snapshot."""
+        """Queue a balancer's answer, to be checked against the next process snapshot."""
         for port in answer.ports - self._live_ports - self._dead_since.keys() - self._hung_since.keys():
             # In no snapshot yet: a new member's port, or one without a process.
             self._dead_since[port] = answer.asked_at
         self._pending_answers.append(answer)
 
     def add_snapshot(self, snapshot: ProcessSnapshot) -> list[str]:
-        """Add a snapshot, and return the violations in answers from before it."""
+        """Record a process snapshot, check the answers from before it, and return the violations."""
         members = [each for each in snapshot.processes if each.port is not None]
         running = frozenset(each.port for each in members if each.port and not each.is_stopped)
         hung = frozenset(each.port for each in members if each.port) - running
@@ -104,7 +113,10 @@ class StaleAnswerChecker:
 
 
 def describe_duplicate_members(before: ProcessSnapshot, now: ProcessSnapshot) -> list[str]:
-    """Return the members with several processes in both snapshots; a process that was just ending is in only one."""
+    """Describe each member that has several live processes in two consecutive snapshots.
+
+    A process that was just ending is in only one of them.
+    """
     found = before.find_duplicate_members()
     lasting = {
         name: claimants & found.get(name, frozenset()) for name, claimants in now.find_duplicate_members().items()
@@ -132,7 +144,7 @@ def _list_registered_services(agent: AgentSpec) -> tuple[str, ...]:
 def explain_unhealthy_cluster(
     spec: ClusterSpec, tree: TreeView | None, snapshot: ProcessSnapshot, answers: Mapping[str, frozenset[int]] | None
 ) -> str | None:
-    """Return why a cluster is not healthy; None if it is.
+    """Return why a cluster is not healthy, or None if it is healthy.
 
     Args:
         spec: of the cluster.

@@ -16,7 +16,10 @@ from quaestor_actors.rpc import service_discovery_pb2, service_discovery_pb2_grp
 _REQUEST_INTERVAL_S = 0.05
 _TIMEOUT_S = 5.0
 _CHANNEL_OPTIONS = (("grpc.initial_reconnect_backoff_ms", 100), ("grpc.max_reconnect_backoff_ms", 100))
-"""The channel's options. The default reconnect delay of a second would lengthen the measured gaps."""
+"""The gRPC channel options, which shorten the delay before a reconnect.
+
+The default delay of a second would lengthen the measured gaps between answers.
+"""
 
 
 class DiscoveryClient:
@@ -25,7 +28,7 @@ class DiscoveryClient:
     def __init__(
         self, balancer: BalancerSpec, services: Sequence[str], on_answer: Callable[[ClientAnswer], None]
     ) -> None:
-        """Start sending requests; `on_answer` is called in the client's thread."""
+        """Start the thread that sends discovery requests and calls `on_answer` with each answer."""
         self._services = services
         self._on_answer = on_answer
         self._channel = grpc.insecure_channel(join_address(balancer.host_name, balancer.port), options=_CHANNEL_OPTIONS)
@@ -55,7 +58,7 @@ class DiscoveryClient:
         return self._thread.is_alive()
 
     def reset_gap(self) -> None:
-        """Measure gaps from now on."""
+        """Restart the measurement of the longest time without an answer."""
         with self._lock:
             self._answered_at = time.monotonic()
             self._longest_gap_s = 0.0
@@ -66,7 +69,7 @@ class DiscoveryClient:
             return max(self._longest_gap_s, time.monotonic() - self._answered_at)
 
     def get_latest_ports(self, *, since: float) -> Mapping[str, frozenset[int]]:
-        """Return the ports of each service's last answer, if it was requested after `since` (monotonic)."""
+        """Return the ports in each service's latest answer, ignoring requests before the monotonic time `since`."""
         with self._lock:
             return {name: answer.ports for name, answer in self._latest_answers.items() if answer.asked_at >= since}
 

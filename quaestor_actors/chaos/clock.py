@@ -1,4 +1,4 @@
-"""A wall clock for the test cluster that can be set. The clock of the machine stays as it is."""
+"""A fake wall clock for the chaos test cluster that can be shifted. The machine's clock is unchanged."""
 
 from __future__ import annotations
 
@@ -11,21 +11,24 @@ _OFFSET_FORMAT = struct.Struct("d")
 
 
 class AdjustableClock:
-    """The cluster's wall clock. Its processes map a file that holds its offset from the machine's clock."""
+    """The test cluster's wall clock, which can be shifted from the machine's clock.
+
+    The cluster's processes map a file that holds the offset.
+    """
 
     def __init__(self, path: Path) -> None:
-        """Begin with the time of the machine."""
+        """Create the file that holds the clock's offset, with an offset of zero."""
         self.path = path
         path.write_bytes(_OFFSET_FORMAT.pack(0.0))
 
     def set_ahead(self, seconds: float) -> None:
-        """Set the clock ahead, or behind with a negative number."""
+        """Set the clock's offset from the machine's time in seconds, which may be negative."""
         with self.path.open("r+b") as file:
             file.write(_OFFSET_FORMAT.pack(seconds))
 
 
 def install_wall_clock(path: str) -> None:
-    """Use the wall clock of this file in this process, and in all that it forks.
+    """Patch `time.time` to add the offset stored in a file, for this process and its forks.
 
     Call it before any other import: many modules keep a reference to `time.time`.
     """

@@ -1,4 +1,7 @@
-"""The test cluster into which faults are injected: its launcher, its directories and its processes."""
+"""The test cluster into which `quaestor chaos` injects faults.
+
+It covers the launcher, the directories and the processes.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +37,10 @@ _LAUNCH_CODE = (
     "from quaestor_actors.cli.main import main; main()"
 )
 _EXCLUDED_VARIABLES = frozenset({COOKIE_VARIABLE, "QUAESTOR_LOGFILE_SUFFIX", *systemd.NOTIFY_VARIABLES})
-"""The variables that the test cluster does not inherit: it has its own cookie, and no service manager."""
+"""The environment variables that the test cluster does not inherit.
+
+It has its own cookie, and no service manager.
+"""
 STOP_TIMEOUT_S = 60.0
 _SUSPEND_TIMEOUT_S = 2.0
 _KILL_ATTEMPTS = 50
@@ -42,7 +48,10 @@ _KILL_RETRY_DELAY_S = 0.1
 
 
 class ChaosCluster:
-    """A cluster in a temporary directory. It signals only its own processes."""
+    """A throwaway cluster in a temporary directory, used as the target of fault injection.
+
+    It signals only its own processes.
+    """
 
     def __init__(
         self,
@@ -52,7 +61,7 @@ class ChaosCluster:
         fetch_tree: Callable[[Path], TreeView],
         make_disk: Callable[[Path], Disk] = make_disk,
     ) -> None:
-        """Prepare the cluster; nothing runs yet.
+        """Prepare the test cluster's directories and configuration without starting it.
 
         Args:
             original: the directory whose configuration is copied; None: the sample's.
@@ -91,7 +100,7 @@ class ChaosCluster:
         self._launcher: subprocess.Popen[bytes] | None = None
 
     def __enter__(self) -> Self:
-        """Return the cluster; leaving the context ends all its processes."""
+        """Return the cluster. Leaving the context kills all its processes."""
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -109,7 +118,7 @@ class ChaosCluster:
         return self.directory / "launcher.out"
 
     def launch(self) -> None:
-        """Start a launcher."""
+        """Start the test cluster's launcher process."""
         with self.launcher_output_path.open("ab") as output:
             self._launcher = subprocess.Popen(
                 [
@@ -132,15 +141,18 @@ class ChaosCluster:
 
     @property
     def launcher_pid(self) -> int | None:
-        """The pid of the last launcher; None if none was started."""
+        """The pid of the most recently started launcher, or None if none was started."""
         return None if self._launcher is None else self._launcher.pid
 
     def poll_exit_code(self) -> int | None:
-        """Return the exit code of the launcher, a negative signal number if it was killed; None while it runs."""
+        """Return the launcher's exit code, or None while it runs.
+
+        The code is a negative signal number if the launcher was killed.
+        """
         return None if self._launcher is None else self._launcher.poll()
 
     def wait_for_exit(self, timeout_s: float = STOP_TIMEOUT_S) -> int | None:
-        """Wait until the launcher has ended, and return its exit code; None if it has not ended in time."""
+        """Wait for the launcher to exit, and return its exit code or None on timeout."""
         if self._launcher is None:
             return None
         try:
@@ -149,13 +161,13 @@ class ChaosCluster:
             return None
 
     def stop(self) -> int | None:
-        """Stop the cluster in order; return the launcher's exit code, or None if it did not end in time."""
+        """Stop the cluster gracefully, and return the launcher's exit code or None on timeout."""
         if self._launcher is not None and self._launcher.poll() is None:
             self._launcher.send_signal(signal.SIGTERM)
         return self.wait_for_exit()
 
     def kill_all(self) -> None:
-        """Kill all processes, the launcher first: it would restart the others."""
+        """Kill all processes of the test cluster, starting with the launcher so that it restarts none."""
         self.disk.free()
         if self._launcher is not None and self._launcher.poll() is None:
             self._launcher.kill()
@@ -173,11 +185,11 @@ class ChaosCluster:
 
     @property
     def evidence_directory(self) -> Path:
-        """The directory for logs and state after a failed run."""
+        """The directory in which logs and state are saved after a failed chaos run."""
         return self.directory / "evidence"
 
     def keep_evidence(self) -> Path:
-        """Copy logs and state from the disk, and return the directory with everything."""
+        """Save the logs and state for debugging, and return the cluster's directory, which contains them."""
         shutil.copytree(self.disk.path, self.evidence_directory, ignore=_select_ignored_files)
         return self.directory
 
@@ -188,7 +200,7 @@ class ChaosCluster:
         return scan_processes(self._identity, self.launcher_pid)
 
     def find_process(self, role: FaultTarget, index: int) -> ObservedProcess:
-        """Return one process with a role.
+        """Return the process at `index` among the running processes that have the given role.
 
         Raises:
             FaultNotPossibleError: no process has this role now.
@@ -203,12 +215,12 @@ class ChaosCluster:
         return found[index % len(found)]
 
     def read_ended_jobs(self) -> list[str]:
-        """Return the jobs of members that ended before their members."""
+        """Return the test member's reports of child processes that ended before the member itself."""
         file = self.config_copy.directory / ENDED_JOBS_FILE
         return file.read_text(encoding="utf-8").splitlines() if file.exists() else []
 
     def fetch_status(self) -> TreeView | None:
-        """Return the cluster's own answer about its state; None while it does not answer."""
+        """Return the status that the test cluster reports, or None if it does not answer."""
         directory = self.runtime_root / self.name
         if not runtime_directory.is_running(directory):
             return None
@@ -220,7 +232,10 @@ class ChaosCluster:
     # Signals
 
     def signal(self, target: ObservedProcess, number: signal.Signals) -> bool:
-        """Signal a process, but never a later one with the same pid; return whether the process still ran."""
+        """Send a signal to a process, and return whether the process was still running.
+
+        A later process with the same pid never gets the signal.
+        """
         watched = processes.watch(ProcessId(pid=target.pid, start_ticks=target.start_ticks))
         if watched is None:
             return False
@@ -233,7 +248,10 @@ class ChaosCluster:
         return True
 
     def suspend(self, target: ObservedProcess) -> bool:
-        """Suspend a process with SIGSTOP, and return whether it has stopped; SIGCONT resumes it."""
+        """Suspend a process with SIGSTOP, and return whether it has stopped.
+
+        SIGCONT resumes it.
+        """
         if not self.signal(target, signal.SIGSTOP):
             return False
         give_up_at = time.monotonic() + _SUSPEND_TIMEOUT_S
@@ -250,7 +268,7 @@ class ChaosCluster:
 
 
 def _select_ignored_files(directory: str, names: list[str]) -> set[str]:
-    """Return the files that are no evidence: the cookie, the file that filled the disk, sockets."""
+    """Return the files to skip when logs and state are saved: the cookie, the disk filler and sockets."""
     paths = {name: Path(directory) / name for name in names}
     return {
         name

@@ -1,4 +1,6 @@
-"""The test cluster's configuration: a copy of the user's, with free ports, its own directories and short deadlines.
+"""Copies the user's configuration for the chaos test cluster, with free ports and short deadlines.
+
+The copy has its own directories.
 
 The copy is made by editing YAML nodes, so that all other keys stay as they are.
 """
@@ -30,7 +32,7 @@ from quaestor_actors.util import ports
 from quaestor_actors.util.etcd_program import find_any_etcd
 
 ENDED_JOBS_FILE = "ended-jobs"
-"""The file in which the member `Jobs` reports jobs that have ended too early."""
+"""The file in which the test member `Jobs` reports child processes that ended too early."""
 _LOWEST_PORT, _HIGHEST_PORT = 10_000, 29_999
 """The range of ports for the test cluster. It lies below the range from which the kernel assigns ports."""
 
@@ -47,7 +49,10 @@ _AGENT_OVERRIDES = {
     "startupWaitSeconds": "20",
     "clusterShutdownAction": "Kill",
 }
-"""The keys that each agent gets: short delays for short steps, and `Kill` so that no member outlives the run."""
+"""The settings that the chaos run forces on every agent.
+
+Short delays keep the steps short, and `Kill` ensures that no member outlives the run.
+"""
 
 _FILE_KEYS = frozenset(
     {
@@ -65,7 +70,10 @@ agentType: KeyValueStore
 ports: [0]
 commandLineArguments: "--unsafe-no-fsync --heartbeat-interval 50 --election-timeout 500 --log-level warn"
 """
-"""The YAML of an etcd that is fast and soon has a leader, but would not survive a power failure."""
+"""The YAML of an etcd agent that is tuned for speed, but would not survive a power failure.
+
+It soon has a leader.
+"""
 _JOBS_AGENT = """
 agentType: Jobs
 executablePath: {python}
@@ -76,14 +84,14 @@ probe: none
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigurationCopy:
-    """A configuration that can run beside its original."""
+    """A copy of the user's configuration that can run at the same time as the original."""
 
     original_directory: Path
-    """The directory of the original."""
+    """The directory of the user's original configuration."""
     directory: Path
     spec: ClusterSpec
     cluster_file_text: str
-    """The intact text of the cluster's configuration file."""
+    """The text of the copied cluster configuration file, before any fault changes it."""
 
     @property
     def path(self) -> Path:
@@ -91,7 +99,7 @@ class ConfigurationCopy:
         return self.directory / CLUSTER_FILE
 
     def build_valid_variant(self) -> str:
-        """Return a different valid configuration, which affects no member."""
+        """Return the configuration text with a valid change that affects no member."""
         return self.cluster_file_text.replace("logLevel: info", "logLevel: warning", 1)
 
     def build_invalid_variant(self) -> str:
@@ -138,7 +146,7 @@ def copy_configuration(
 
 
 def _refuse_foreign_etcd(spec: ClusterSpec, found: Path) -> None:
-    """Refuse a configuration with an etcd that this cluster does not run alone."""
+    """Reject a configuration that uses an external etcd, into which the chaos run must not write."""
     etcd = (agent for agent in spec.agents if agent.agent_type == KEY_VALUE_STORE and agent.process_count)
     own = {port for agent in etcd for port in agent.ports}
     endpoints = [endpoint for store in spec.stores for endpoint in store.endpoints]
@@ -150,7 +158,7 @@ def _refuse_foreign_etcd(spec: ClusterSpec, found: Path) -> None:
 
 
 class _ConfigurationEditor:
-    """Edits the cluster's and the balancer's file in the same way."""
+    """The editor that adapts the cluster's and the balancer's YAML files for a chaos run."""
 
     def __init__(self, spec: ClusterSpec, original: Path, directory: Path) -> None:
         self._agents_by_type = {agent.agent_type: agent for agent in spec.agents}
@@ -162,7 +170,7 @@ class _ConfigurationEditor:
         self._new_ports_by_old: dict[int, int] = {}
 
     def rewrite_cluster_file(self, root: yaml.MappingNode, name: str, *, extra_agents: Iterable[str]) -> str:
-        """Return the text of the cluster's file, with further agents."""
+        """Return the cluster's configuration text adapted for the chaos run, with `extra_agents` added."""
         config = _ensure_mapping(root, "clusterConfig")
         for key, value in {"name": name, **_CLUSTER_OVERRIDES}.items():
             _set_value(config, key, value)
@@ -185,7 +193,7 @@ class _ConfigurationEditor:
         return _serialize(root)
 
     def rewrite_balancer_file(self, root: yaml.MappingNode) -> str:
-        """Return the text of the balancer's file."""
+        """Return the balancer's configuration text adapted for the chaos run."""
         self._edit_balancer(_ensure_mapping(root, "loadBalancerConfig"))
         for _, agent in _list_agent_nodes(_get_value(root, "agents")):
             self._remap_ports(agent)
@@ -232,7 +240,7 @@ class _ConfigurationEditor:
         return self._new_ports_by_old[port]
 
     def _make_paths_absolute(self, section: yaml.MappingNode) -> None:
-        """Make relative paths absolute."""
+        """Make the relative paths in a YAML section absolute, based on the original directory."""
         for key, value in section.value:
             if key.value.casefold() in _FILE_KEYS and isinstance(value, yaml.ScalarNode) and value.value:
                 value.value = str(self._original_directory.resolve() / value.value)
@@ -245,7 +253,10 @@ class _ConfigurationEditor:
 
 
 def _iter_free_ports() -> Iterator[int]:
-    """Yield ports that are free on the loopback interface; simultaneous runs begin at different ones."""
+    """Yield ports that are free on the loopback interface.
+
+    The search starts at a random port, so that simultaneous runs get different ones.
+    """
     span = _HIGHEST_PORT - _LOWEST_PORT + 1
     start = random.randrange(span)  # noqa: S311 - no secret
     for number in range(span):
@@ -255,7 +266,10 @@ def _iter_free_ports() -> Iterator[int]:
 
 
 class _Dumper(yaml.SafeDumper):
-    """Writes documents that our loader has read; only text that was quoted is quoted again."""
+    """A YAML dumper that quotes only the strings that were quoted in the input.
+
+    It is for documents that our loader has read.
+    """
 
     resolve = LimitedYamlLoader.resolve
 
@@ -267,7 +281,7 @@ def _serialize(root: yaml.MappingNode) -> str:
 def _inline_included_agents(
     root: yaml.MappingNode, included: tuple[Path, ...], environ: Mapping[str, str]
 ) -> yaml.MappingNode:
-    """Return a document with the agents of its included files in one list, and without `include`."""
+    """Merge the agents of the included files into a YAML document, and remove its `include` key."""
     root.value = [pair for pair in root.value if pair[0].value.casefold() != "include"]
     documents = (read_document(file, ConfigReport(file=str(file))) for file in included)
     others = [expand_variables(each, environ.get, ConfigReport(file="")) for each in documents if each is not None]
@@ -282,7 +296,10 @@ def _inline_included_agents(
 
 
 def _read_document(file: Path, environ: Mapping[str, str]) -> yaml.MappingNode:
-    """Return a document with the values of its variables; `load_cluster` has already checked it."""
+    """Read a YAML file with its environment variables expanded.
+
+    `load_cluster` has already checked the file.
+    """
     report = ConfigReport(file=str(file))
     root = read_document(file, report)
     root = None if root is None else expand_variables(root, environ.get, report)
@@ -311,7 +328,10 @@ def _ensure_mapping(root: yaml.MappingNode, name: str) -> yaml.MappingNode:
 
 
 def _list_agent_nodes(node: yaml.Node | None) -> list[tuple[str, yaml.MappingNode]]:
-    """Return the agents of a list, or of the older form, a mapping by name."""
+    """Return the name and YAML node of each agent in the `agents` section.
+
+    The section is a list or, in the older form, a mapping by name.
+    """
     pairs: list[tuple[str, yaml.Node]] = []
     if isinstance(node, yaml.SequenceNode):
         pairs = [("", each) for each in node.value]

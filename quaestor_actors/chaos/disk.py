@@ -1,4 +1,4 @@
-"""The disk for the state and the logs of the test cluster: a small one that can be filled."""
+"""A small disk for the test cluster's state and logs, which a chaos fault can fill up."""
 
 from __future__ import annotations
 
@@ -22,29 +22,31 @@ _BLOCK = bytes(65536)
 
 
 class Disk(Protocol):
-    """A directory on a disk that can be filled."""
+    """The interface of a directory whose disk can be filled up to simulate a full disk."""
 
     path: Path
 
     def fill(self) -> str:
-        """Fill the disk; return a description for people.
+        """Fill the disk, and return a description of the fault for the report.
 
         Raises:
             FaultNotPossibleError: this machine does not allow it.
         """
 
     def free(self) -> None:
-        """Free the space again."""
+        """Undo `fill`, so that the disk has free space again."""
 
     def remove(self) -> None:
-        """Make the directory an ordinary, writable one."""
+        """Remove the simulated disk, and leave an ordinary writable directory."""
 
 
 class SmallDisk:
-    """A file system in memory, visible only to this process and its descendants."""
+    """A small tmpfs mount that is visible only to this process and its descendants."""
 
     def __init__(self, path: Path) -> None:
-        """Mount the file system; it vanishes with the last process that can see it.
+        """Mount the tmpfs in a new mount namespace.
+
+        It vanishes with the last process that can see it.
 
         Raises:
             OSError: this user may not mount, or this machine does not allow it.
@@ -63,7 +65,7 @@ class SmallDisk:
                 raise OSError(errno.EPERM, done.stderr.strip())
 
     def fill(self) -> str:
-        """Write one large file."""
+        """Fill the disk by writing one large file."""
         file = os.open(self._filler_path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
         try:
             while True:
@@ -76,7 +78,7 @@ class SmallDisk:
         return "no room for state and logs"
 
     def free(self) -> None:
-        """Remove the large file."""
+        """Free the disk's space by removing the filler file."""
         self._filler_path.unlink(missing_ok=True)
 
     def remove(self) -> None:
@@ -91,7 +93,7 @@ class SmallDisk:
 
 
 class WriteProtectedDisk:
-    """Directories that can be write-protected, for users who may not mount anything."""
+    """A fallback for users who may not mount, which simulates a full disk by removing write permission."""
 
     def __init__(self, path: Path) -> None:
         """Use an existing directory as the disk."""
@@ -113,7 +115,7 @@ class WriteProtectedDisk:
         self._set_mode(0o700)
 
     def remove(self) -> None:
-        """Make the directories writable again; nothing else has to be removed."""
+        """Make the directories writable again, which is all the cleanup that this disk needs."""
         self.free()
 
     def _set_mode(self, mode: int) -> None:
@@ -122,7 +124,10 @@ class WriteProtectedDisk:
 
 
 def make_disk(path: Path) -> Disk:
-    """Return the best disk that this user may have, in an empty directory. Call it before starting a thread."""
+    """Create a tmpfs disk in an empty directory, or a write-protected fallback if mounting is denied.
+
+    Call it before starting a thread.
+    """
     try:
         return SmallDisk(path)
     except OSError:

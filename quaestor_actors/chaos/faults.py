@@ -1,4 +1,4 @@
-"""The faults: how each is injected into the cluster, and how it is undone."""
+"""Injects each kind of chaos fault into the test cluster, and undoes it."""
 
 from __future__ import annotations
 
@@ -29,7 +29,10 @@ from quaestor_actors.util.atomic_file import write_atomically
 _ROLES_NEEDED_FOR_ANSWERS = frozenset(
     {FaultTarget.LAUNCHER, FaultTarget.ACTOR_SYSTEM, FaultTarget.ROOT, FaultTarget.BALANCER}
 )
-"""The roles whose hang or replacement may leave clients without answers: the balancer ends with them."""
+"""The process roles whose hang or replacement may interrupt service discovery.
+
+The balancer ends with them.
+"""
 
 _SIGNALS = {Fault.KILL: signal.SIGKILL, Fault.TERMINATE: signal.SIGTERM}
 
@@ -40,11 +43,17 @@ _CLOCK_OFFSETS_S = (-86_400.0, -3_600.0, -2.0, 2.0, 3_600.0, 86_400.0)
 
 _CONNECT_TIMEOUT_S = 1.0
 _STREAMS_PER_SECOND = 100
-"""The rate of garbage streams to all ports together. More would only test the use of CPU time."""
+"""The number of connections per second that send garbage, over all ports together.
+
+More would only test the use of CPU time.
+"""
 _STREAMS_PER_PORT_SCAN = 30
 _SLOW_CONNECTIONS_PER_PORT = 20
 _SLOW_CONNECTIONS_ON_ONE_PORT = 100
-"""The number of slow connections to one chosen port: more than an actor keeps, so it closes the oldest."""
+"""The number of slow connections that are opened to one randomly chosen port.
+
+It is more than an actor keeps, so the actor closes the oldest.
+"""
 _BYTE_INTERVAL_S = 1.0
 _HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
@@ -54,24 +63,24 @@ class Expectation:
     """A reaction that the cluster must show while the fault lasts."""
 
     description: str
-    """The description of the expected reaction, for people."""
+    """The description of the expected reaction, for the report."""
     is_met: Callable[[TreeView], bool]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InjectedFault:
-    """A fault that was injected."""
+    """A fault that was injected into the test cluster, with the function that undoes it."""
 
     description: str
-    """The description of the fault for people, with the pid."""
+    """The description of the fault for the report, including the target's pid."""
     duration_s: float = 0.0
     undo: Callable[[], None] | None = None
     """The function that undoes the fault. It is also called if the run is interrupted."""
     expectation: Expectation | None = None
     blocks_answers: bool = False
-    """Whether clients may get no answers, or outdated ones, until the fault is undone."""
+    """Whether the balancer may give no answers or outdated ones until the fault is undone."""
     touches_no_member: bool = False
-    """Whether every member must keep its process."""
+    """Whether every member must survive the fault without a restart."""
 
 
 def inject_fault(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
@@ -96,7 +105,7 @@ def end_process(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
 
 
 def hang_process(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
-    """Stop a process, and continue it later."""
+    """Suspend a process with SIGSTOP until the fault is undone."""
     target = _find_target(cluster, action)
     _send_signal(cluster, target, signal.SIGSTOP)
 
@@ -112,7 +121,10 @@ def hang_process(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
 
 
 def use_up_descriptors(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
-    """Lower the limit of a process to its open descriptors; processes that it starts inherit the limit."""
+    """Lower a process's file descriptor limit to the number that it has open.
+
+    Processes that it starts inherit the limit.
+    """
     target = _find_target(cluster, action)
     try:
         used = len(os.listdir(f"/proc/{target.pid}/fd"))  # noqa: PTH208 - names are enough
@@ -153,7 +165,7 @@ def _send_signal(cluster: ChaosCluster, target: ObservedProcess, number: signal.
 
 
 def fill_disk(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
-    """Fill the disk with state and logs, and kill a process, whose successor needs space there."""
+    """Fill the disk that holds state and logs, and kill a process whose replacement needs space there."""
     victim = None if action.role is None else cluster.find_process(action.role, action.index)
     how = cluster.disk.fill()
     if victim is not None:
@@ -168,7 +180,7 @@ def fill_disk(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
 
 
 def set_clock(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
-    """Set the cluster's wall clock, and kill a member: its restart must not depend on the wall clock."""
+    """Shift the cluster's wall clock and kill a member, whose restart must not depend on that clock."""
     victim = None if action.role is None else cluster.find_process(action.role, action.index)
     ahead_s = random.Random(action.seed).choice(_CLOCK_OFFSETS_S)  # noqa: S311 - to be repeated
     cluster.clock.set_ahead(ahead_s)
@@ -185,7 +197,10 @@ def set_clock(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
 
 
 def remove_runtime_directory(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
-    """Remove the cluster's runtime directory, or that of all clusters, as happens at the end of a login session."""
+    """Remove the runtime directory of the test cluster, or its parent directory for all clusters.
+
+    This happens at the end of a login session.
+    """
     directory = cluster.runtime_root if action.index % 2 else cluster.runtime_root / cluster.name
     give_up_at = time.monotonic() + _RETRY_TIMEOUT_S
     while directory.exists() and time.monotonic() < give_up_at:
@@ -197,7 +212,10 @@ def remove_runtime_directory(cluster: ChaosCluster, action: PlannedFault) -> Inj
 
 
 def steal_port(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
-    """Kill a member and listen on its port. Its supervisor is suspended meanwhile, as it would be faster."""
+    """Kill a member and occupy its port, so that the restarted member cannot listen on it.
+
+    Its supervisor is suspended meanwhile, because it would be faster.
+    """
     member = cluster.find_process(FaultTarget.MEMBER, action.index)
     supervisor = cluster.scan_processes().find_actor_process(f"agent/{MemberName.parse(member.name).agent}")
     if member.port is None or supervisor is None:
@@ -233,7 +251,10 @@ def steal_port(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
 
 
 def _bind_when_free(foreign_socket: socket.socket, port: int) -> None:
-    """Take a port as soon as it is free: the last thread of a killed process may need some time to end."""
+    """Bind a socket to a port, retrying until the port is free.
+
+    The last thread of a killed process may need some time to end.
+    """
     give_up_at = time.monotonic() + _RETRY_TIMEOUT_S
     while True:
         try:
@@ -304,7 +325,7 @@ def _build_variant_text(copy: ConfigurationCopy, variant: ConfigVariant, rng: ra
 
 
 def send_garbage(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
-    """Send garbage to every port."""
+    """Send malformed data to every port on which the test cluster listens."""
     found = list_listening_ports(cluster)
     stop_event = threading.Event()
     sending = threading.Thread(target=_send_streams, args=(cluster, action, stop_event))
@@ -322,7 +343,10 @@ def send_garbage(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
 
 
 def open_slow_connections(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
-    """Open connections to every port; half of them send nothing, the others one byte a second."""
+    """Open connections to every port of the cluster that send nothing or one byte per second.
+
+    Half of the connections are of each kind.
+    """
     found = list_listening_ports(cluster)
     rng = random.Random(action.seed)  # noqa: S311 - to be repeated
     favourite = rng.choice(found) if found else None

@@ -1,4 +1,6 @@
-"""A member that starts jobs in sessions of their own, as Jupyter does with its kernels: python -m … FILE.
+"""A test member that starts child processes ("jobs") in their own sessions, as Jupyter does.
+
+Run it as `python -m … FILE`.
 
 The jobs end with the member. If one ends earlier, the member writes that into FILE: a restart of supervisors must not
 end jobs.
@@ -17,7 +19,7 @@ JOB_COUNT = 2
 
 
 def main(file: str) -> None:
-    """Run until one of the jobs has ended."""
+    """Start the child processes, wait until one of them ends, and report that in `file`."""
     for _ in range(JOB_COUNT):
         subprocess.Popen(
             ["/bin/sleep", "infinity"],

@@ -1,4 +1,4 @@
-"""The plan of a run: a pure function of the seed, so that a run can be repeated.
+"""Derives the faults of a chaos run from a seed, so that the run can be repeated.
 
 The plan names targets by role and index; `ChaosCluster.find` looks for the process when the fault is due.
 """
@@ -12,38 +12,47 @@ from enum import StrEnum
 
 
 class FaultNotPossibleError(Exception):
-    """This machine does not allow the fault, or its target is missing now. The step skips it and prints the text."""
+    """The error for a fault that this machine does not allow, or whose target is not running.
+
+    The step skips the fault and prints the message.
+    """
 
 
 class Fault(StrEnum):
     """Kinds of faults, by the names that `--faults` takes."""
 
     KILL = "kill"
-    """SIGKILL to one process."""
+    """The fault that sends SIGKILL to one process."""
     HANG = "hang"
-    """SIGSTOP, and SIGCONT later."""
+    """The fault that suspends one process with SIGSTOP and resumes it later."""
     TERMINATE = "terminate"
-    """SIGTERM to one process. After the launcher has stopped the whole cluster, the run launches it again."""
+    """The fault that sends SIGTERM to one process.
+
+    After the launcher has stopped the whole cluster, the run launches it again.
+    """
     FULL_DISK = "full-disk"
-    """A full disk for state and logs, while a process that needs space there is killed."""
+    """The fault that fills the disk for state and logs, and kills a process that needs space there."""
     NO_DESCRIPTORS = "no-descriptors"
-    """A process cannot open further files or connections."""
+    """The fault that keeps a process from opening further files or connections."""
     STOLEN_PORT = "stolen-port"
-    """A member is killed, and another program listens on its port before the restart."""
+    """The fault that kills a member and occupies its port before the restart."""
     CONFIG = "config"
-    """The configuration is replaced while the launcher reads it: by a valid, an invalid or a half-written one."""
+    """The fault that replaces the configuration file while the launcher reads it.
+
+    The replacement is valid, invalid or half-written.
+    """
     CLOCK = "clock"
-    """The cluster's wall clock is set forward or back, and a member is killed."""
+    """The fault that shifts the cluster's wall clock forward or back, and kills a member."""
     NO_DIRECTORY = "no-folder"
-    """The runtime directory is removed."""
+    """The fault that removes the runtime directory."""
     GARBAGE = "garbage"
-    """Random bytes, huge lengths and broken protocols on every port."""
+    """The fault that sends random bytes, huge lengths and broken protocol data to every port."""
     SLOW_PEERS = "slow-peers"
-    """Connections to every port that send nothing, or one byte a second."""
+    """The fault that opens connections to every port and sends nothing, or one byte a second."""
 
 
 class FaultTarget(StrEnum):
-    """The role of a process."""
+    """The roles of the cluster's processes, by which a fault selects its target."""
 
     MEMBER = "member"
     ETCD = "etcd"
@@ -66,20 +75,23 @@ class ConfigVariant(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlannedFault:
-    """One fault of the plan."""
+    """One fault that a chaos run will inject, with its target and duration."""
 
     fault: Fault
     role: FaultTarget | None = None
     """The role of the target process; None if the fault does not concern a single process."""
     index: int = 0
-    """The index of the target among the processes of its role, modulo their count; or of the config variant."""
+    """The index of the target among the processes with its role, modulo their count.
+
+    For a `config` fault, it is the index of the configuration variant.
+    """
     duration_s: float = 0.0
     """The seconds after which the fault is undone."""
     seed: int = 0
     """The seed for random choices while the fault lasts, such as the bytes that it sends."""
 
     def __str__(self) -> str:
-        """Return the fault for people, such as `kill member 3`."""
+        """Return a short description of the fault, such as `kill member 3`."""
         match self.fault:
             case Fault.CONFIG:
                 target = f": {self.variant}"
@@ -95,7 +107,7 @@ class PlannedFault:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChaosStep:
-    """Simultaneous faults, after which the cluster must recover."""
+    """One step of a chaos run: a set of simultaneous faults from which the cluster must recover."""
 
     number: int
     """The number of the step, starting at 1."""
@@ -107,7 +119,10 @@ class ChaosStep:
 ALL_FAULTS = tuple(Fault)
 
 _FAULT_WEIGHTS = {Fault.KILL: 4, Fault.HANG: 2, Fault.TERMINATE: 2}
-"""The weights with which kinds of faults are chosen. The others have weight 1, as they take longer."""
+"""The weights for the random choice of a fault kind.
+
+Kinds that are not listed have weight 1, because they take longer.
+"""
 _ROLES_BY_FAULT = {
     Fault.KILL: tuple(FaultTarget),
     Fault.HANG: tuple(FaultTarget),
@@ -131,12 +146,12 @@ _EXCLUSIVE_FAULTS = frozenset(
     {Fault.FULL_DISK, Fault.CONFIG, Fault.CLOCK, Fault.NO_DIRECTORY, Fault.GARBAGE, Fault.SLOW_PEERS}
 )
 _FAULT_COUNT_WEIGHTS = ((1, 7), (2, 2), (3, 1))
-"""The possible numbers of simultaneous faults, each with its weight."""
+"""The possible numbers of faults in one step, each with its weight for the random choice."""
 _HIGHEST_INDEX = 1000
 
 
 def plan_step(seed: int, number: int, faults: Sequence[Fault] = ALL_FAULTS) -> ChaosStep:
-    """Return one step of a plan; it depends only on these arguments."""
+    """Return the faults for one step of a chaos run, determined only by the arguments."""
     rng = random.Random(f"{seed}/{number}")  # noqa: S311 - to be repeated
     counts, weights = zip(*_FAULT_COUNT_WEIGHTS, strict=True)
     count = rng.choices(counts, weights)[0]
@@ -149,7 +164,7 @@ def plan_step(seed: int, number: int, faults: Sequence[Fault] = ALL_FAULTS) -> C
 
 
 def generate_steps(seed: int, faults: Sequence[Fault] = ALL_FAULTS, *, first: int = 1) -> Iterator[ChaosStep]:
-    """Yield the steps of a plan without end, beginning with number `first`."""
+    """Yield an endless sequence of chaos steps, beginning with step number `first`."""
     number = first
     while True:
         yield plan_step(seed, number, faults)
@@ -169,7 +184,10 @@ def _choose_fault(rng: random.Random, faults: Sequence[Fault]) -> PlannedFault:
 
 
 def _drop_exclusive_duplicates(actions: Iterator[PlannedFault]) -> tuple[PlannedFault, ...]:
-    """Drop a second fault of a kind that cannot happen twice at once: there is one disk and one configuration."""
+    """Remove repeated faults of the kinds that can occur only once per step.
+
+    There is only one disk and one configuration.
+    """
     chosen: dict[object, PlannedFault] = {}
     for number, action in enumerate(actions):
         is_single = action.fault in _EXCLUSIVE_FAULTS

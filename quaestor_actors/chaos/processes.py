@@ -1,4 +1,4 @@
-"""The processes of the test cluster and their roles, as the kernel shows them.
+"""Finds the test cluster's processes and their roles by scanning /proc.
 
 The checks compare them with the cluster's own answers, so nothing here comes from the cluster. Actors are recognized by
 their titles, members by the tag in their environment, all other processes by the runtime directory in theirs.
@@ -22,7 +22,7 @@ from quaestor_actors.core.spec import KEY_VALUE_STORE
 _STOPPED_STATES = (b"T", b"t")
 _DEAD_STATES = (b"Z", b"X")
 _AGENTS_ACTOR = "agents"
-"""The actor whose process runs the supervisors of all agents."""
+"""The name of the actor whose process runs the supervisors of all agents."""
 _ROLES_BY_TITLE = {
     "actor system": FaultTarget.ACTOR_SYSTEM,
     "root": FaultTarget.ROOT,
@@ -35,24 +35,27 @@ _ROLES_BY_TITLE = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ObservedProcess:
-    """One live process."""
+    """A live process of the test cluster, as read from /proc."""
 
     pid: int
     start_ticks: int
     parent_pid: int
     """The pid of the parent process."""
     role: FaultTarget | None
-    """The role of the process; None for one that a member or an actor has started."""
+    """The process's role in the cluster, or None for a child process of a member or an actor."""
     name: str
-    """The name of the member or actor in `quaestor status`; of any other process its title or program."""
+    """The member's or actor's name as in `quaestor status`, or else the process title or program."""
     port: int | None = None
     """The port of a member; None for any other process."""
     is_stopped: bool = False
     is_actor: bool = False
-    """Whether the process is an actor. One that no fault targets, such as etcd's keeper, has no role."""
+    """Whether the process is an actor.
+
+    An actor that no fault targets, such as etcd's keeper, has no role.
+    """
 
     def __str__(self) -> str:
-        """Return the name and the pid, for people."""
+        """Return the process's name and pid for display."""
         return f"{self.name} (pid {self.pid})"
 
 
@@ -65,11 +68,14 @@ class ProcessSnapshot:
     processes: tuple[ObservedProcess, ...]
 
     def filter_by_role(self, role: FaultTarget) -> list[ObservedProcess]:
-        """Return the processes of a role, sorted by name so that an index means the same after a restart."""
+        """Return the processes that have a role, sorted by name.
+
+        The order ensures that an index means the same process after a restart.
+        """
         return sorted((each for each in self.processes if each.role is role), key=lambda each: (each.name, each.pid))
 
     def find_by_name(self, name: str) -> ObservedProcess | None:
-        """Return the process of a member, or of an actor that has one of its own."""
+        """Return the process of the named member or actor, or None if it has no process of its own."""
         return next((each for each in self.processes if (each.role or each.is_actor) and each.name == name), None)
 
     def find_actor_process(self, name: str) -> ObservedProcess | None:
@@ -84,7 +90,7 @@ class ProcessSnapshot:
         return next((seen for each in (name, *carriers) if (seen := self.find_by_name(each)) is not None), None)
 
     def find_duplicate_members(self) -> dict[str, frozenset[tuple[int, int]]]:
-        """Return the members with several processes, and these processes by pid and start time."""
+        """Return the pids and start times of each member that has more than one process."""
         found: dict[str, set[tuple[int, int]]] = defaultdict(set)
         for each in self.processes:
             if each.role in {FaultTarget.MEMBER, FaultTarget.ETCD}:
@@ -99,7 +105,7 @@ class ClusterIdentity:
     cluster: str
     """The name of the cluster, which is unique on this machine."""
     runtime_directory: Path
-    """The value of QUAESTOR_RUNTIME_DIR."""
+    """The value of QUAESTOR_RUNTIME_DIR in the environment of the cluster's processes."""
 
 
 def scan_processes(identity: ClusterIdentity, launcher_pid: int | None) -> ProcessSnapshot:
@@ -124,7 +130,10 @@ def scan_processes(identity: ClusterIdentity, launcher_pid: int | None) -> Proce
 def _read_process(
     pid: int, identity: ClusterIdentity, launcher_pid: int | None
 ) -> tuple[ObservedProcess, TaggedProcess | None] | None:
-    """Return a process if it belongs to the cluster, and its tag if it is a member's session leader."""
+    """Read a process from /proc, or return None if it does not belong to the cluster.
+
+    The result includes the process's tag if it is a member's session leader.
+    """
     try:
         title = _read_proc_file(pid, "cmdline").split(b"\0")[0].decode(errors="replace").rstrip()
         if not title:

@@ -1,4 +1,4 @@
-"""The report of a run: a line for each step, and the verdict at the end."""
+"""Formats the report of a chaos run: a line for each step, and the result at the end."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ REPORT_VERSION = 1
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StepReport:
-    """The result of one step."""
+    """The faults and the recovery time of one step of a chaos run."""
 
     number: int
     at_s: float
@@ -23,14 +23,17 @@ class StepReport:
     faults: tuple[str, ...]
     """The kinds of the injected faults."""
     done: tuple[str, ...]
-    """The injected faults, for people."""
+    """The descriptions of the injected faults."""
     skipped: tuple[str, ...]
-    """The faults that were not possible, with the reasons."""
+    """The descriptions of the faults that could not be injected, with the reasons."""
     recovery_s: float | None
-    """The seconds from the last fault's end until the cluster was healthy; None if never, or without a fault."""
+    """The seconds from the end of the last fault until the cluster was healthy again.
+
+    It is None if the cluster never recovered, or if no fault was injected.
+    """
 
     def __str__(self) -> str:
-        """Return the step's line of the timeline."""
+        """Return the line that describes this step in the run's timeline."""
         faults = [*self.done, *(f"skipped: {why}" for why in self.skipped)]
         after = f"; recovered after {self.recovery_s:.1f} s" if self.recovery_s is not None else ""
         return f"#{self.number}  {' + '.join(faults)}{after}"
@@ -38,21 +41,21 @@ class StepReport:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RunVerdict:
-    """The verdict on a run."""
+    """The final report of a chaos run, with its steps, failed checks and resource trends."""
 
     seed: int
     command: str
-    """The command that repeats the run."""
+    """The command line that repeats this chaos run."""
     seconds: float
     steps: tuple[StepReport, ...]
     broken: tuple[str, ...]
-    """The failed checks."""
+    """The messages of the checks that failed."""
     trends: tuple[UsageTrend, ...]
     asked: int
     answered: int
     interrupted: bool
     evidence: str | None
-    """The directory with logs and state, if a check has failed."""
+    """The directory with the saved logs and state, or None if no check has failed."""
 
     @property
     def has_passed(self) -> bool:
@@ -60,7 +63,7 @@ class RunVerdict:
         return not self.broken
 
     def to_text(self) -> str:
-        """Return the verdict for people."""
+        """Return the report as human-readable text."""
         parts = [
             f"seed {self.seed}: {len(self.steps)} steps in {self.seconds:.0f} s"
             + (", interrupted" if self.interrupted else ""),
@@ -80,13 +83,13 @@ class RunVerdict:
         return "\n".join(lines)
 
     def to_json(self) -> str:
-        """Return the verdict as JSON."""
+        """Return the report as JSON."""
         document = {"version": REPORT_VERSION, "held": self.has_passed, **asdict(self)}
         return json.dumps(document, indent=2)
 
 
 def align_columns(header: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:
-    """Return a table of left-aligned columns; the last cell of a line has no padding."""
+    """Format rows as lines with left-aligned columns and no trailing spaces."""
     lines = [header, *rows]
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
     return ["  ".join(map(str.ljust, line, widths)).rstrip() for line in lines]

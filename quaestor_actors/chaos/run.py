@@ -1,4 +1,4 @@
-"""One run: inject faults step by step, and check that the cluster recovers after each step."""
+"""Executes a chaos run, which injects faults step by step and checks that the cluster recovers."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from quaestor_actors.chaos.watcher import InvariantWatcher
 
 START_TIMEOUT_S = 60.0
 RECOVERY_TIMEOUT_S = 45.0
-"""The seconds within which the cluster must recover from a step.
+"""The seconds within which the cluster must recover from the faults of one step.
 
 On a busy machine a hung member needs most of them: the agent notices it, sends it the stop signal, kills it, and starts
 it again.
@@ -33,12 +33,12 @@ LinePrinter = Callable[[str], None]
 
 
 class CheckFailedError(Exception):
-    """A check has failed; the text says which."""
+    """The error for a failed check of a chaos run. The message says which check failed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RunResult:
-    """The result of a run."""
+    """The steps, failed checks and statistics of a finished chaos run."""
 
     seconds: float
     steps: tuple[StepReport, ...]
@@ -52,9 +52,9 @@ class RunResult:
 def run_chaos_plan(
     cluster: ChaosCluster, plan: Iterable[ChaosStep], *, seconds: float | None, print_line: LinePrinter
 ) -> RunResult:
-    """Carry out a plan until its end, the end of the time, or a failed check; then stop the cluster.
+    """Run chaos steps until they end, the time is up or a check fails, and then stop the cluster.
 
-    Ctrl+C and SIGTERM end it in order. Call it from the main thread.
+    Ctrl+C and SIGTERM end the run gracefully. Call it from the main thread.
 
     Args:
         cluster: a cluster that does not run yet.
@@ -184,7 +184,7 @@ class _ChaosRun:
         return done, skipped
 
     def _undo_faults_when_due(self, *, is_alone: bool) -> None:
-        """Undo each fault when its time is over."""
+        """Wait until each active fault's duration has passed, and undo the fault."""
         begun = time.monotonic()
         for fault in sorted(self._active_faults, key=lambda each: each.duration_s):
             if is_alone and fault.expectation is not None:
@@ -231,7 +231,10 @@ class _ChaosRun:
     # Recovery
 
     def _wait_until_healthy(self, timeout_s: float, *, ends_launcher: bool = False) -> float:
-        """Wait until the cluster is healthy, if `ends_launcher` with a new launcher; return how long that took."""
+        """Wait until the cluster is healthy, and return the seconds that this took.
+
+        With `ends_launcher`, the cluster counts as healthy only with a new launcher.
+        """
         begun = time.monotonic()
         while True:
             ends_launcher = not self._relaunch_if_ended(expected=ends_launcher) and ends_launcher
@@ -249,7 +252,7 @@ class _ChaosRun:
             self._sleep(_POLL_INTERVAL_S)
 
     def _relaunch_if_ended(self, *, expected: bool) -> bool:
-        """Launch the cluster again if its launcher has ended; return whether it had."""
+        """Launch the cluster again if its launcher has exited, and return whether it was relaunched."""
         code = self._cluster.poll_exit_code()
         if code is None:
             return False
@@ -273,7 +276,7 @@ class _ChaosRun:
     # The end
 
     def _stop_cluster(self) -> list[str]:
-        """Stop the cluster, and return the violations at its end."""
+        """Stop the cluster, and return the violations during its shutdown, such as leftover processes."""
         self._watcher.pause_answer_checks()
         if self._cluster.poll_exit_code() is not None:
             # That was reported before.

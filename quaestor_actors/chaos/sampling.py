@@ -1,4 +1,4 @@
-"""Descriptors and memory of all processes during a run, and whether they grow."""
+"""Samples the file descriptors and memory of all processes during a chaos run, to detect leaks."""
 
 from __future__ import annotations
 
@@ -14,19 +14,28 @@ from quaestor_actors.chaos.processes import ObservedProcess, ProcessSnapshot
 from quaestor_actors.core.member_name import MemberName
 
 MIN_SAMPLES = 12
-"""The number of samples that is needed to detect growth."""
+"""The number of samples that is needed to detect growth in descriptors or memory."""
 MAX_DESCRIPTOR_GROWTH = 8
-"""The number of additional descriptors that does not count as growth yet; connections come and go."""
+"""The largest increase in open file descriptors that does not count as a leak.
+
+Connections come and go.
+"""
 MAX_MEMORY_GROWTH_MB = 8.0
 MAX_MEMORY_GROWTH_SHARE = 0.2
-"""The share by which memory may grow. Growth must exceed both limits, as allocators keep freed memory."""
+"""The fraction by which a process's memory may grow without counting as a leak.
+
+Growth must exceed both limits, because allocators keep freed memory.
+"""
 _QUARTERS = 4
 _BYTES_PER_MB = 1e6
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UsageSample:
-    """Descriptors and memory of one kind of process; of several processes, the highest values."""
+    """The open file descriptors and memory of one kind of process at one time.
+
+    If there are several such processes, it has the highest values.
+    """
 
     descriptors: int
     memory_mb: float
@@ -35,7 +44,7 @@ class UsageSample:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UsageTrend:
-    """Descriptors and memory of one kind of process during a run."""
+    """The development of the file descriptors and memory of one kind of process during a chaos run."""
 
     who: str
     first: UsageSample
@@ -43,18 +52,21 @@ class UsageTrend:
     highest: UsageSample
     samples: int
     growth: str | None
-    """A sentence about the growth; None if nothing has grown, or there are too few samples."""
+    """A sentence that describes a suspected leak, or None if nothing grew or there are too few samples."""
 
 
 class UsageTrendSampler:
-    """Collects samples of each kind of process. Take them while the cluster is healthy, to be comparable."""
+    """The collector of descriptor and memory samples for each kind of process.
+
+    Take the samples while the cluster is healthy, so that they are comparable.
+    """
 
     def __init__(self) -> None:
-        """Begin without samples."""
+        """Create a sampler that has no samples yet."""
         self._series: dict[str, list[UsageSample]] = defaultdict(list)
 
     def take_samples(self, snapshot: ProcessSnapshot) -> None:
-        """Take one sample of every kind of process."""
+        """Record the descriptors and memory of every kind of process in a snapshot."""
         measured: dict[str, list[UsageSample]] = defaultdict(list)
         for seen in snapshot.processes:
             if seen.role is not None and (sample := _measure_process(seen.pid)) is not None:
@@ -63,12 +75,15 @@ class UsageTrendSampler:
             self._series[who].append(_find_peak_usage(samples))
 
     def compute_trends(self) -> list[UsageTrend]:
-        """Return the trend of each kind of process."""
+        """Return the descriptor and memory trend of each kind of process."""
         return [compute_trend(who, series) for who, series in sorted(self._series.items())]
 
 
 def compute_trend(who: str, series: Sequence[UsageSample]) -> UsageTrend:
-    """Return the trend of one kind of process: the last quarter's median is compared with the first one's maximum."""
+    """Compute whether the descriptors or memory of one kind of process have grown.
+
+    The median of the last quarter of the samples is compared with the maximum of the first quarter.
+    """
     return UsageTrend(
         who=who,
         first=series[0],

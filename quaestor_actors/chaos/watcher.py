@@ -1,4 +1,4 @@
-"""Checks the cluster's processes and answers ten times a second."""
+"""Checks the test cluster's processes and the balancer's answers ten times a second."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _POLL_INTERVAL_S = 0.1
 
 
 class InvariantWatcher:
-    """A thread that checks every answer, and looks for members with several processes."""
+    """A thread that checks for stale balancer answers and for members with several processes."""
 
     def __init__(self, cluster: ChaosCluster, *, response_timeout_s: float) -> None:
         """Start the thread that does the checks."""
@@ -28,28 +28,34 @@ class InvariantWatcher:
         self._thread.start()
 
     def close(self) -> None:
-        """Stop checking."""
+        """Stop the thread that checks the invariants."""
         self._stop_event.set()
         self._thread.join()
 
     def add_answer(self, answer: ClientAnswer) -> None:
-        """Add an answer that a client got."""
+        """Queue a balancer's answer to the discovery client for checking."""
         with self._lock:
             self._stale_answer_checker.add_answer(answer)
 
     def pause_answer_checks(self) -> None:
-        """Judge no answers until `resume_answer_checks`, as a fault may prevent correct ones."""
+        """Stop checking the balancer's answers until `resume_answer_checks`.
+
+        A fault may prevent correct answers in the meantime.
+        """
         with self._lock:
             self._stale_answer_checker.checks_valid_since = math.inf
 
     def resume_answer_checks(self) -> None:
-        """Judge answers again; earlier deaths count from now."""
+        """Resume checking the balancer's answers.
+
+        Members that died earlier count as dead from now.
+        """
         with self._lock:
             if self._stale_answer_checker.checks_valid_since == math.inf:
                 self._stale_answer_checker.checks_valid_since = time.monotonic()
 
     def list_violations(self) -> list[str]:
-        """Return all violations so far."""
+        """Return the descriptions of all invariant violations found so far."""
         crashed = [] if self._stop_event.is_set() or self._thread.is_alive() else ["the checks have crashed, see above"]
         with self._lock:
             return [*self._violations, *crashed]

@@ -1,4 +1,4 @@
-"""Runs the commands that clients hand over to a launcher: each in a process of its own, forked from this one.
+"""Runs the commands that clients hand over to a launcher, each in its own forked process.
 
 The other side is `cli.handover`. A client sends its arguments, environment and umask. When the process for its command
 is ready, the client confirms that it still waits, and sends the descriptors of its standard streams and directory. Only
@@ -34,24 +34,30 @@ IDLE_TIMEOUT_S = 10.0
 It takes memory, and the launcher forks another one quickly.
 """
 REQUEST_TIMEOUT_S = 1.0
-"""The seconds to wait for a request. A client sends it at once."""
+"""The seconds to wait for a client's request after it has connected.
+
+A client sends it at once.
+"""
 _DESCRIPTOR_COUNT = 4
 """The number of descriptors that a client sends: standard input, output and error, and its current directory."""
 _HARMLESS_PYTHON_VARIABLES = frozenset(
     {b"PYTHONDONTWRITEBYTECODE", b"PYTHONHASHSEED", b"PYTHONSTARTUP", b"PYTHONUNBUFFERED"}
 )
-"""Variables of Python that change nothing about a command."""
+"""The `PYTHON*` environment variables that do not affect how a command runs."""
 
 
 _launcher_streams: list[TextIO | None] = []
-"""The standard streams of the launcher."""
+"""The launcher's standard streams, kept alive so that they are not flushed into a command's output."""
 
 
 class CommandRunner(Protocol):
-    """The commands of `quaestor`. They are passed in, because one of them runs the launcher."""
+    """The interface for importing and running the subcommands of `quaestor`.
+
+    It is passed in, because one of the commands runs the launcher.
+    """
 
     def import_command(self, name: str) -> object:
-        """Import what a command needs, so that later runs of it begin sooner."""
+        """Import a command's modules in advance, so that later runs of it start sooner."""
 
     def run_command(self, arguments: Sequence[str]) -> NoReturn:
         """Run one command, and exit with its code."""
@@ -59,7 +65,7 @@ class CommandRunner(Protocol):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HandoverRequest:
-    """A command that a client hands over."""
+    """A client's request that the launcher run a command for it, with the client's umask and environment."""
 
     fingerprint: tuple[str, ...]
     umask: int
@@ -79,7 +85,7 @@ class _CommandProcess:
 def serve(
     listener: socket.socket, first_client: socket.socket, code: LoadedCode, runner: CommandRunner, *, cluster: str
 ) -> None:
-    """Run the command of the first connection and those that follow, until there is none for a while.
+    """Serve handed-over commands, starting with `first_client`, until none has come for a while.
 
     The launcher calls this in a process that it has just forked.
 
@@ -98,7 +104,7 @@ def serve(
 
 
 def _detach_from_launcher(kept_fds: set[int]) -> None:
-    """Give up everything of the launcher that a command must not have."""
+    """Drop the launcher's session, descriptors, signal handlers and logging, which a command must not inherit."""
     os.setsid()
     os.chdir("/")
     _close_all_but(kept_fds)
@@ -124,7 +130,7 @@ def _close_all_but(kept_fds: set[int]) -> None:
 
 
 class _CommandServer:
-    """Forks the commands, and watches them and their clients."""
+    """Forks a process for each handed-over command, and watches these processes and their clients."""
 
     def __init__(self, listener: socket.socket, launcher_pidfd: int, code: LoadedCode, runner: CommandRunner) -> None:
         self._listener = listener
@@ -137,7 +143,7 @@ class _CommandServer:
         self._poll.register(launcher_pidfd, select.POLLIN)
 
     def run(self, first_client: socket.socket) -> None:
-        """Return after some time without a command, or when the launcher and the last command have ended."""
+        """Serve commands until the idle timeout, or until the launcher and the last command have ended."""
         self._fork_command(first_client)
         is_prepared, has_launcher = False, True
         while has_launcher or self._running_commands:
@@ -235,13 +241,19 @@ def _parse_request(data: bytes) -> HandoverRequest:
 
 
 def _has_same_runtime(request: HandoverRequest) -> bool:
-    """Return whether the command would have the same outcome in the client's own process."""
+    """Return whether the client runs the same Python, code and settings as this process.
+
+    Only then does the command have the same outcome as in the client's own process.
+    """
     is_same_python = _select_python_variables(request.environment) == _select_python_variables(os.environb)
     return is_same_python and request.fingerprint == handover.compute_runtime_fingerprint()
 
 
 def _select_python_variables(environment: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
-    """Return the variables that change how Python runs. Images of containers also describe Python in `PYTHON_...`."""
+    """Return the environment variables that change how Python runs.
+
+    `PYTHON_...` variables are left out, because container images use them to describe Python.
+    """
     return {
         name: value
         for name, value in environment.items()

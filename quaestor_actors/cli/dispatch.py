@@ -28,7 +28,10 @@ EXAMPLE_PREFIX = "Example: "
 
 
 class HelpSection(StrEnum):
-    """The headings of `quaestor --help`. It only names the commands without one, so that it fits one screen."""
+    """The headings under which `quaestor --help` groups the commands.
+
+    Commands without a heading are only named, so that the help fits one screen.
+    """
 
     BEGIN = "Begin"
     LOOK = "Look"
@@ -40,7 +43,7 @@ _ImportCommand = Callable[[], click.Command]
 
 
 class CommandDeclaration(NamedTuple):
-    """What is known of a command without importing it."""
+    """A subcommand's summary, help section and import function, available without importing it."""
 
     summary: str
     section: HelpSection | None
@@ -48,11 +51,14 @@ class CommandDeclaration(NamedTuple):
 
 
 COMMANDS: dict[str, CommandDeclaration] = {}
-"""All commands, in the order in which a new user needs them, which is that of their declarations."""
+"""All subcommands by name, in the order in which a new user needs them.
+
+That is the order of their declarations.
+"""
 
 
 def _declare(name: str, summary: str, section: HelpSection | None = None) -> Callable[[_ImportCommand], None]:
-    """Return a decorator that adds a command to `COMMANDS`, with the function that imports it."""
+    """Return a decorator that registers a subcommand's import function in `COMMANDS`."""
     return lambda import_command: COMMANDS.update({name: CommandDeclaration(summary, section, import_command)})
 
 
@@ -366,7 +372,7 @@ ALIASES = {
     "up": "cluster",
     "shutdown": "down",
 }
-"""Words that operators know from other tools, and the commands that do the same here."""
+"""The equivalent `quaestor` command for each command name that operators know from other tools."""
 
 HELP_COMMAND = "help"
 
@@ -374,7 +380,10 @@ MIN_PYTHON_VERSION = (3, 11)
 
 
 class Dispatcher:
-    """Imports and runs commands. The commands that start a launcher get it as click's `obj`, and pass it on."""
+    """Imports and runs the subcommands of `quaestor`.
+
+    The commands that start a launcher get it as click's `obj`, and pass it on.
+    """
 
     def import_command(self, name: str) -> click.Command:
         """Import a command with the garbage collector off.
@@ -412,7 +421,10 @@ DISPATCHER = Dispatcher()
 
 @contextlib.contextmanager
 def _handle_output_errors() -> Iterator[None]:
-    """Exit with success when the reader of the output has gone, as `head` does; report an output that is full."""
+    """Handle errors in writing the output: exit with success on a broken pipe, and report a full disk.
+
+    The pipe breaks when its reader, such as `head`, has exited.
+    """
     try:
         yield
     except BrokenPipeError as error:
@@ -465,12 +477,12 @@ class LazyGroup(click.Group):
         return with_example_last(DISPATCHER.import_command(name)) if name in COMMANDS else None
 
     def make_context(self, *arguments: Any, **others: Any) -> click.Context:
-        """Read the command line, which may print help."""
+        """Parse the command line into a click context, which may print the help."""
         with _handle_output_errors():
             return super().make_context(*arguments, **others)
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Run the command."""
+        """Run the chosen subcommand, handling errors in writing its output."""
         cluster_option_reader.set(_read_cluster_option)
         with _handle_output_errors():
             return super().invoke(ctx)
@@ -478,7 +490,7 @@ class LazyGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Return the command; for an unknown word, suggest the command that the user may want."""
+        """Resolve a command name or alias to its command, or fail with a suggestion if it is unknown."""
         if args[:1] == [HELP_COMMAND]:
             args = args[1:]
             if ctx.resilient_parsing:
@@ -505,7 +517,7 @@ class LazyGroup(click.Group):
         return super().resolve_command(ctx, args)
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
-        """Return the commands, without importing them, and the options."""
+        """Return the shell completions for command names and options, without importing the commands."""
         # Only a shell that completes needs this module.
         from click.shell_completion import CompletionItem
 
@@ -568,7 +580,10 @@ def quaestor() -> None:
 
 
 def _flush_output() -> None:
-    """Flush the output, or discard it if the reader has gone: Python would report that at its end."""
+    """Flush standard output and error, discarding them if their reader has exited.
+
+    Otherwise Python would report the error at exit.
+    """
     for descriptor, stream in ((1, sys.stdout), (2, sys.stderr)):
         try:
             stream.flush()
@@ -577,7 +592,10 @@ def _flush_output() -> None:
 
 
 def _invoke_command(arguments: Sequence[str]) -> int | None:
-    """Run one command. If an unexpected error comes from a system call that this machine refuses, say that instead."""
+    """Run one command, and return its exit code.
+
+    If an unexpected error comes from a system call that this machine refuses, report that instead.
+    """
     try:
         exit_code: int | None = quaestor.main(list(arguments), prog_name="quaestor", standalone_mode=False)
     except OSError:
@@ -589,7 +607,7 @@ def _invoke_command(arguments: Sequence[str]) -> int | None:
 
 
 def _run_and_exit(arguments: Sequence[str]) -> NoReturn:
-    """Run one command, and exit with its code; an error of ours becomes one message."""
+    """Run one command and exit with its code, printing any `QuaestorError` as a single message."""
     if not sys.platform.startswith("linux") or sys.version_info < MIN_PYTHON_VERSION:
         here = f"{sys.platform}, Python {sys.version_info[0]}.{sys.version_info[1]}"
         click.echo(f"quaestor: needs Linux and Python 3.11 or later, but this is {here}; nothing was started", err=True)

@@ -1,4 +1,4 @@
-"""Hands a command over to a running launcher, which has imported already what the command needs.
+"""Delegates a CLI command to a running launcher, which has already imported the modules that it needs.
 
 Starting Python and importing takes nine tenths of the time of a command such as `status`. So this module imports next
 to nothing. If anything is unusual, or no launcher answers at once, it hands nothing over, and the command runs in its
@@ -22,34 +22,46 @@ HANDOVER_COMMANDS = frozenset(
         *("stop", "tree", "xds"),
     }
 )
-"""The commands that a launcher can run: they finish soon, and never prompt the user."""
+"""The commands that can be delegated to a launcher, because they finish soon and never prompt."""
 COMMAND_ALIASES = frozenset({"describe", "ls", "ps", "tail"})
-"""The names that other tools use for some of these commands."""
+"""The aliases, such as `ps`, of the commands that can be delegated to a launcher."""
 _ENDLESS_OPTION_CHARS = "fFwW"
-"""The first characters of the options with which a command continues until Ctrl+C."""
+"""The initials of `--follow` and `--watch`, the options that make a command run until Ctrl+C."""
 
 HANDOVER_VARIABLE, HANDOVER_OFF = "QUAESTOR_HANDOVER", "off"
-"""The variable and the value with which each command runs in its own process, and a launcher accepts none."""
+"""The environment variable, and its value, that disable delegating commands to a launcher.
+
+Each command then runs in its own process, and a launcher accepts none.
+"""
 SOCKET_NAME = "commands.sock"
 
 MIN_TIMEOUT_S = 0.1
-"""How long a launcher may take until the command can begin. It needs 5 ms."""
+"""The minimum seconds to wait for a launcher to be ready to run a command.
+
+It needs 5 ms.
+"""
 _TIMEOUT_FACTOR = 2.0
-"""On a busy machine, the timeout as a multiple of this process's start-up time.
+"""The multiple of this process's start-up time that it waits for a launcher on a busy machine.
 
 The timeout never exceeds `MAX_TIMEOUT_S`.
 """
 MAX_TIMEOUT_S = 1.0
 READY_MESSAGE = b"ready"
-"""The launcher's answer, followed by the pid of the process in which the command can begin."""
+"""The launcher's reply that it is ready to run the command, followed by the pid that will run it."""
 GO_MESSAGE = b"go"
-"""The confirmation that the client still waits. Without it the command does not begin, so it is never run twice."""
+"""The client's confirmation to the launcher that it still waits for the command to run.
+
+Without it the command does not begin, so it is never run twice.
+"""
 MAX_REQUEST_BYTES = 200_000
-"""The maximum size of a request. An environment may be larger."""
+"""The maximum size of a request to the launcher.
+
+A process's environment may be larger than this.
+"""
 
 
 def can_hand_over(arguments: list[str]) -> bool:
-    """Return whether a command is one that a launcher can run like this process."""
+    """Return whether a launcher can run this command with the same result as this process."""
     if (
         not arguments
         or arguments[0] not in HANDOVER_COMMANDS | COMMAND_ALIASES
@@ -77,7 +89,7 @@ def hand_over(arguments: list[str]) -> int | None:
     """Have a launcher run a command with the terminal, directory and environment of this process.
 
     Returns:
-        The exit code of the command; None: no launcher has begun it, and none will.
+        The exit code of the command, or None if no launcher has begun it, and none will.
     """
     connection = _connect_to_launcher()
     if connection is None:
@@ -108,7 +120,9 @@ def hand_over(arguments: list[str]) -> int | None:
 
 
 def _forward_signals(command_pidfd: int) -> None:
-    """Pass Ctrl+C and Ctrl+Z on to the process of the command. When any other signal ends this process, it ends, too.
+    """Forward Ctrl+C and Ctrl+Z to the process that runs the command.
+
+    If any other signal ends this process, the command ends too.
 
     Args:
         command_pidfd: the pidfd of that process.
@@ -126,7 +140,7 @@ def _forward_signals(command_pidfd: int) -> None:
             return
 
     def suspend_with_command(number: int, _frame: object) -> None:
-        """Stop the command with this process, until the user continues it."""
+        """Suspend both the command's process and this one, until the user resumes this one."""
         forward_signal(signal.SIGSTOP, None)
         signal.signal(number, signal.SIG_DFL)
         os.kill(os.getpid(), number)
@@ -139,7 +153,7 @@ def _forward_signals(command_pidfd: int) -> None:
 
 
 def _connect_to_launcher() -> _socket.socket | None:
-    """Return a connection to a launcher of this user; None: there is none that answers at once."""
+    """Return a connection to a launcher of this user, or None if none answers at once."""
     for place in _list_base_directories():
         try:
             clusters = sorted(os.listdir(place))  # noqa: PTH208 - pathlib takes milliseconds
@@ -188,13 +202,13 @@ def _list_base_directories() -> tuple[str, ...]:
 
 
 def read_peer_uid(connection: _socket.socket) -> int:
-    """Return the user at the other end of a connection."""
+    """Return the user id of the process at the other end of a Unix socket."""
     credentials = connection.getsockopt(_socket.SOL_SOCKET, _socket.SO_PEERCRED, 12)
     return int.from_bytes(credentials[4:8], sys.byteorder)
 
 
 def _send_request(connection: _socket.socket, arguments: list[str]) -> None:
-    """Send the command, and what it needs to know of this process."""
+    """Send the launcher the command's arguments, and this process's environment, umask and fingerprint."""
     umask = os.umask(0o077)
     os.umask(umask)
     environment = [name + b"=" + value for name, value in os.environb.items()]
@@ -207,7 +221,7 @@ def _send_request(connection: _socket.socket, arguments: list[str]) -> None:
 
 
 def _confirm_request(connection: _socket.socket) -> None:
-    """Let the command begin, with the standard streams and the directory of this process.
+    """Tell the launcher to start the command, and pass it this process's standard streams and directory.
 
     A descriptor in the socket of a suspended launcher would keep a pipe open, and its reader would wait for ever.
     """
@@ -218,7 +232,10 @@ def _confirm_request(connection: _socket.socket) -> None:
 
 
 def compute_runtime_fingerprint() -> tuple[str, str, str]:
-    """Return what must be the same in both processes: the program, how it runs, and what it sees of the machine."""
+    """Return a fingerprint of this process's code, Python options, user and namespaces.
+
+    It must be the same in the client and in the launcher.
+    """
     flags = sys.flags
     options = sys._xoptions  # noqa: SLF001 - documented, like -X itself
     run = (flags.optimize, flags.dev_mode, flags.inspect, flags.verbose, sys.warnoptions, options)

@@ -1,4 +1,4 @@
-"""Runs a launcher in the foreground: it prints what happens to its cluster, and takes commands that are handed over."""
+"""Runs a launcher in the foreground, which prints its cluster's events and serves delegated CLI commands."""
 
 from __future__ import annotations
 
@@ -37,7 +37,9 @@ def run_launcher(
     source: ConfigurationSource | None = None,
     ready: Callable[[str], None] | None = None,
 ) -> int:
-    """Run a cluster as the public `run_cluster` does, which describes the other arguments; return the exit code.
+    """Run a cluster in the foreground, and return the exit code.
+
+    The public `run_cluster` describes the other arguments.
 
     `load_runner` returns the runner of commands. It is called only in the process that is forked for commands.
     """
@@ -65,7 +67,7 @@ def run_launcher(
 def _create_command_socket(
     environ: Mapping[str, str], cluster: str, load_runner: Callable[[], CommandRunner]
 ) -> CommandSocket:
-    """Return the control socket through which commands arrive: see `cli.handover`."""
+    """Create the socket on which the launcher accepts CLI commands from `cli.handover`."""
     if environ.get(handover.HANDOVER_VARIABLE) == handover.HANDOVER_OFF:
         return CommandSocket()
     code = LoadedCode()

@@ -1,4 +1,7 @@
-"""Detects whether a process runs the installed code: a launcher runs for months, and packages are upgraded."""
+"""Detects whether the installed code has changed since this process loaded it.
+
+A launcher runs for months, and packages are upgraded.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,10 @@ class LoadedCode:
         self._fingerprint = self._compute_fingerprint()
 
     def is_current(self) -> bool:
-        """Return whether no file was changed, replaced or removed. Of code in an archive this is not known."""
+        """Return whether all loaded source files are unchanged on disk.
+
+        For code in an archive this cannot be known, and the result is False.
+        """
         return self._fingerprint is not None and self._compute_fingerprint() == self._fingerprint
 
     def _compute_fingerprint(self) -> int | None:

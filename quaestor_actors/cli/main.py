@@ -14,12 +14,12 @@ def main() -> None:
 
 
 def main_cluster() -> None:
-    """Entry point of `quaestor-cluster`, the original's name for `quaestor cluster`."""
+    """Entry point of `quaestor-cluster`, the legacy name for `quaestor cluster`."""
     _run_command(["cluster", *sys.argv[1:]])
 
 
 def main_load_balancer() -> None:
-    """Entry point of `quaestor-loadbalancer`, the original's name for `quaestor load-balancer`."""
+    """Entry point of `quaestor-loadbalancer`, the legacy name for `quaestor load-balancer`."""
     _run_command(["load-balancer", *sys.argv[1:]])
 
 

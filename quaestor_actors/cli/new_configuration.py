@@ -1,4 +1,4 @@
-"""The place of the configuration that `init` or `import` writes."""
+"""Chooses where `quaestor init` and `quaestor import` write a new configuration file."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ force_option = click.option("--force", is_flag=True, help="Replace an existing c
 
 
 def choose_new_config_path(directory: Path, *, force: bool) -> Path:
-    """Return the absolute path of the file to write.
+    """Return the absolute path of the new configuration file.
 
     Raises:
         ConflictError: the directory has a configuration, and `force` is not set.
@@ -46,5 +46,5 @@ def choose_new_config_path(directory: Path, *, force: bool) -> Path:
 
 
 def format_config_option(directory: Path) -> str:
-    """Return the `-c` option for a directory, after a space; empty for the current directory."""
+    """Return the text ` -c DIR` for a command line, or an empty string for the current directory."""
     return "" if build_stable_path(directory) == find_current_directory() else f" -c {shlex.quote(str(directory))}"

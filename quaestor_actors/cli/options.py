@@ -21,10 +21,10 @@ from quaestor_actors.operations.periods import (
 
 
 class SecondsParamType(click.FloatRange):
-    """The click type of a number of seconds, with any fraction; `nan` and `inf` are refused."""
+    """The click type for a finite number of seconds, which may be fractional."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        """Return the seconds."""
+        """Parse an option's value as a finite number of seconds."""
         seconds = float(super().convert(value, param, ctx))
         if not math.isfinite(seconds):
             self.fail(f"{value!r} is not a number of seconds", param, ctx)
@@ -32,7 +32,10 @@ class SecondsParamType(click.FloatRange):
 
 
 def complete_cluster_names(_context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Return the names of the clusters that run here, for the completion of a shell, which cannot show errors."""
+    """Return the names of the running clusters for shell completion, or none if there is an error.
+
+    A shell cannot show errors while it completes.
+    """
     # Only a shell that completes needs these modules.
     from quaestor_actors.adapters.records import runtime_directory
     from quaestor_actors.transport.running_clusters import list_running_clusters
@@ -88,7 +91,7 @@ class TimeParamType(click.ParamType):  # type: ignore[type-arg]  # generic only 
     name = "time"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> ParsedTime:
-        """Return the time."""
+        """Parse an option's value as a time, such as `10m` or `03:15`."""
         try:
             return parse_time_argument(value)
         except ValueError as error:
@@ -96,7 +99,7 @@ class TimeParamType(click.ParamType):  # type: ignore[type-arg]  # generic only 
 
 
 def add_period_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Give a command the options `--since` and `--until`; it gets them as the argument `period`."""
+    """Add the options `--since` and `--until` to a command, which gets them as the argument `period`."""
 
     @wraps(command)
     def with_period(*arguments: Any, since: ParsedTime | None, until: ParsedTime | None, **others: Any) -> Any:

@@ -1,4 +1,4 @@
-"""The address of a gRPC server on the command line, and the options for asking it: TLS and a deadline.
+"""The command-line arguments for calling a gRPC server: its address, TLS options and a timeout.
 
 The server need not be one of quaestor's.
 """
@@ -33,7 +33,7 @@ def parse_address(text: str) -> tuple[str, int]:
 
 
 def normalize_address(_context: click.Context, _parameter: click.Parameter, text: str | None) -> str | None:
-    """Return an address in gRPC's form; this is the callback of an argument or an option."""
+    """Convert a command-line address to gRPC's form, as a click callback."""
     return None if text is None else join_address(*parse_address(text))
 
 

@@ -1,4 +1,4 @@
-"""The names that a shell completes on a command line.
+"""Provides the member, agent, service and group names for shell completion.
 
 A shell waits for the answer, and cannot show an error: if no cluster answers there are no names.
 """
@@ -20,12 +20,12 @@ if TYPE_CHECKING:
 
 
 def _filter_by_prefix(names: Iterable[str], incomplete: str) -> list[str]:
-    """Return the names that complete a word, each once; upper and lower case do not matter."""
+    """Return the distinct names that start with the typed prefix, ignoring case."""
     return [name for name in dict.fromkeys(names) if name.lower().startswith(incomplete.lower())]
 
 
 def complete_selectors(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Return the members and agents of the running cluster."""
+    """Return shell completions for the members and agents of the running cluster."""
     from quaestor_actors.operations.queries.hosts import fetch_status_by_name, index_hosts_by_name
     from quaestor_actors.operations.views.status import sort_members
 
@@ -46,23 +46,23 @@ def complete_selectors(context: click.Context, _parameter: click.Parameter, inco
 
 
 def complete_subjects(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Return the members, agents and services of the running cluster, and groups of services with their members."""
+    """Return shell completions for members, agents, services, groups and the peers of groups."""
     groups = _fetch_groups_quietly()
     names = [group.group for group in groups]
     names += [f"{group.group}/{peer.identifier}" for group in groups for peer in group.peers]
     of_cluster = complete_selectors(context, parameter, incomplete)
-    # Without a cluster, the second question would only take time.
+    # Without a cluster, the second request would only take time.
     services = complete_service_names(context, parameter, incomplete) if of_cluster else []
     return list(dict.fromkeys((*of_cluster, *services, *_filter_by_prefix(names, incomplete))))
 
 
 def complete_group_names(_context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Return the groups that services here have joined."""
+    """Return shell completions for the groups that services on this machine have joined."""
     return list(dict.fromkeys(each.group for each in _fetch_groups_quietly() if each.group.startswith(incomplete)))
 
 
 def complete_peer_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Return the members that can lead the group on the command line next."""
+    """Return shell completions for the peers that can become the next leader of the named group."""
     from quaestor_actors.cluster.snapshot_states import PeerRole
 
     return [
@@ -84,7 +84,7 @@ def _fetch_groups_quietly() -> tuple[GroupView, ...]:
 
 
 def complete_agent_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Return the agents of the running cluster on this host."""
+    """Return shell completions for the agents of the running cluster on this host."""
     from quaestor_actors.operations.queries.hosts import fetch_local_status_by_name
 
     try:
@@ -95,7 +95,7 @@ def complete_agent_names(context: click.Context, _parameter: click.Parameter, in
 
 
 def complete_service_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Return the services that the balancers of the running cluster know."""
+    """Return shell completions for the services that the running cluster's balancers know."""
     from quaestor_actors.operations.queries.hosts import find_running_cluster
     from quaestor_actors.operations.queries.registry import fetch_registry_contents
 

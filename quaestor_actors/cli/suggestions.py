@@ -19,7 +19,10 @@ _MUTATING_COMMANDS = frozenset(
 """The commands that change what runs. They are only suggested for a very similar word."""
 
 _MIN_LENGTH_FOR_TWO_TYPOS = 6
-"""The shortest word for which two typos are tolerated. A shorter one could be any other word."""
+"""The minimum length of a mistyped command for which suggestions tolerate two typos.
+
+A shorter word could be any other word.
+"""
 
 WORDS_BY_HINT = {
     "`quaestor status` shows the members, and `quaestor explain MEMBER` all about one": (
@@ -118,7 +121,7 @@ WORDS_BY_HINT = {
     "`quaestor backup FILE` saves shared states and the records of jobs": "snapshot",
     "commands need no authentication: they find your user's clusters on this machine": "login logout auth acl open",
 }
-"""The commands of other tools, by the hint that says what to type here."""
+"""The command names of other tools, keyed by the hint that names the `quaestor` equivalent."""
 
 _HINTS_BY_WORD = {word: instead for instead, words in WORDS_BY_HINT.items() for word in words.split()}
 
@@ -137,10 +140,10 @@ _FOREIGN_OPTIONS = {
     "--times": "--timestamps --timestamp --time -t",
     "all": "--all -a",
 }
-"""The options of other tools, by the option that has the same purpose here."""
+"""The option names of other tools, keyed by the equivalent `quaestor` option."""
 
 _SHOW_ALL_ARGUMENTS = frozenset({"aux", "ax", "-a", "-A", "-e", "-ef", "-l", "-la", "-al", "--all"})
-"""Arguments of `ps` and `ls` without a meaning here."""
+"""The "show all" arguments of `ps` and `ls`, which `quaestor ps` and `quaestor ls` ignore."""
 
 _EXTRA_ARGUMENT_HINTS = {
     "down": "`quaestor stop MEMBER` stops a member",
@@ -152,17 +155,20 @@ _EXTRA_ARGUMENT_HINTS = {
         "-c names the configuration directory",
     ),
 }
-"""The hint for each command that takes no argument, if it gets one."""
+"""The hint to print when a command that takes no arguments is given one, by command."""
 
 _CLUSTER_SUBCOMMANDS = {"start": "cluster", "run": "cluster", "up": "cluster", "stop": "down", "restart": "restart all"}
-"""The command to suggest for `quaestor cluster WORD`, the word order of docker and kubectl, if it is not WORD."""
+"""The command to suggest when a user types `quaestor cluster WORD`, by WORD.
+
+That is the word order of docker and kubectl. A WORD that is itself the right command needs no entry.
+"""
 
 _CLICK_NUMBER_PHRASE = re.compile(r"valid (?:float|integer)(?: range)?")
 """The pattern of click's names for a number in its error messages."""
 
 
 def suggest_command(word: str, commands: Iterable[str]) -> str:
-    """Return what to type in place of a word that is not a command.
+    """Return a hint that says what to type instead of an unknown command.
 
     Args:
         word: the unknown word, in lower case.
@@ -183,7 +189,7 @@ def suggest_command(word: str, commands: Iterable[str]) -> str:
 
 
 def translate_arguments(word: str, arguments: list[str]) -> list[str]:
-    """Return the arguments of another tool's command as those of the same command here.
+    """Translate the arguments of another tool's command, such as `ps aux`, to those of its equivalent here.
 
     Args:
         word: the other tool's command, such as `ps`.
@@ -197,7 +203,7 @@ def translate_arguments(word: str, arguments: list[str]) -> list[str]:
 
 
 def suggest_option(option: str, known: Collection[str]) -> str:
-    """Return what to type in place of an option that a command does not have; empty if there is nothing alike.
+    """Return a "did you mean" hint for an unknown option, or an empty string if no option is similar.
 
     Args:
         option: `--tail`.
@@ -216,7 +222,7 @@ def suggest_option(option: str, known: Collection[str]) -> str:
 
 
 def with_hint(error: click.UsageError) -> click.UsageError:
-    """Return the error of a wrong command line, with what to type instead if that is known.
+    """Return a usage error extended with a hint about what to type instead, if one is known.
 
     Click's own suggestions are left out: `--force` for `--file`, and `--no-wait` for `--wait`.
     """
@@ -244,7 +250,7 @@ def with_hint(error: click.UsageError) -> click.UsageError:
 
 
 def _suggest_for_extra_arguments(context: click.Context, words: Sequence[str]) -> str:
-    """Return what to type in place of a command with extra arguments; empty if that is not known."""
+    """Return a hint for a command that got unexpected arguments, or an empty string if there is none."""
     command, root = str(context.info_name), context.find_root()
     if command == "cluster" and isinstance(root.command, click.Group):
         meant = _CLUSTER_SUBCOMMANDS.get(words[0], words[0])

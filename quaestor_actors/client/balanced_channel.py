@@ -70,7 +70,7 @@ def balanced_channel(  # noqa: PLR0913 - those of gRPC's channels, and a few of 
         max_tries: Maximum number of tries of one call.
         stick_s: For how long calls go to the same location before the channel chooses again; 0: for one call.
         idle_s: The next call closes connections that no call has used for this long.
-        xds: Whether frequent calls to servers with load reports may go without a question to a balancer.
+        xds: Whether frequent calls to servers with load reports may go without a request to a balancer.
 
     Raises:
         ValueError: `max_tries` is below 1.
@@ -173,15 +173,15 @@ def _make_binder(kind: str, method: str, serializers: tuple[Any, ...], more: dic
 
 
 class BlockingCaller:
-    """Performs the router's steps for a try, such as asking a balancer or waiting, on the calling thread."""
+    """Routes each attempt of a synchronous call, blocking to ask a balancer or to wait."""
 
     def __init__(self, router: Router[grpc.Channel], balancers: Balancers) -> None:
-        """Take the router, and the balancers to ask."""
+        """Store the router, and the balancers to ask."""
         self.router = router
         self._balancers = balancers
 
     def route(self, attempts: RetryBudget, is_cancelled: Callable[[], bool] = bool) -> CallTry[grpc.Channel]:
-        """Return the next try of a call.
+        """Choose the location for a call's next attempt, blocking if needed, and return the attempt.
 
         Raises:
             ClientError: There is no location, or the call was cancelled meanwhile.
@@ -212,7 +212,7 @@ class BlockingCaller:
             return attempt
 
     def start(self, attempts: RetryBudget, start: Callable[[grpc.Channel, float | None], Any]) -> BalancedCall:
-        """Start a call that does not block, and return it."""
+        """Start a non-blocking call, and return its future or response stream."""
         return BalancedCall(TryRunner(self.router, attempts, route=partial(self.route, attempts), start=start))
 
 
@@ -227,7 +227,10 @@ class _BalancedMethod:
         max_tries: int | None,
         usual_duration: UsualDuration | None = None,
     ) -> None:
-        """Make calls with this caller. `max_tries` is None for a stream of requests, which one try uses up."""
+        """Store what is needed to route and make the calls of one gRPC method.
+
+        `max_tries` is None for a stream of requests, which one try uses up.
+        """
         self._caller = caller
         self._bind = bind
         self._max_tries = max_tries
@@ -245,7 +248,7 @@ class _BalancedMethod:
         *,
         request_iterator: Any = None,
     ) -> tuple[RetryBudget, Any, dict[str, Any]]:
-        """Return the tries, the request and the options of each try, for the arguments of gRPC's own methods.
+        """Split the arguments of a gRPC call into a retry budget, the request and per-attempt options.
 
         A try does not get `wait_for_ready`: it would wait for one location while others are ready.
         """
@@ -264,14 +267,17 @@ class _BalancedMethod:
 
 
 class UnaryResponseMethod(_BalancedMethod):
-    """A method with a single response: `UnaryUnaryMultiCallable` and `StreamUnaryMultiCallable`."""
+    """The callable for a balanced gRPC method with a single response.
+
+    It stands in for `UnaryUnaryMultiCallable` and `StreamUnaryMultiCallable`.
+    """
 
     def __call__(self, *arguments: Any, **named: Any) -> Any:
-        """Return the response."""
+        """Make the call with retries, and return its response."""
         return self.with_call(*arguments, **named)[0]
 
     def with_call(self, *arguments: Any, **named: Any) -> Any:
-        """Return the response and the gRPC call of the successful try."""
+        """Make the call with retries, and return the response and the gRPC call that succeeded."""
         attempts, request, options = self._prepare_call(self._max_tries, *arguments, **named)
         while True:
             attempt, code = self._caller.route(attempts), None
@@ -289,7 +295,7 @@ class UnaryResponseMethod(_BalancedMethod):
                 self._caller.router.end_try(attempt, code, self._usual_duration)
 
     def future(self, *arguments: Any, **named: Any) -> BalancedCall:
-        """Start a call that reaches a server only once, and return it."""
+        """Start a call that is not retried once it has reached a server, and return its future."""
         attempts, request, options = self._prepare_call(1, *arguments, **named)
         return self._caller.start(
             attempts, lambda channel, timeout_s: self._bind(channel).future(request, timeout=timeout_s, **options)
@@ -297,10 +303,13 @@ class UnaryResponseMethod(_BalancedMethod):
 
 
 class StreamResponseMethod(_BalancedMethod):
-    """A method with a stream of responses: `UnaryStreamMultiCallable` and `StreamStreamMultiCallable`."""
+    """The callable for a balanced gRPC method with a stream of responses.
+
+    It stands in for `UnaryStreamMultiCallable` and `StreamStreamMultiCallable`.
+    """
 
     def __call__(self, *arguments: Any, **named: Any) -> BalancedCall:
-        """Start a call, and return it."""
+        """Start the call, and return its stream of responses."""
         attempts, request, options = self._prepare_call(self._max_tries, *arguments, **named)
         has_one_request = self._max_tries is not None
         if has_one_request:

@@ -1,4 +1,4 @@
-"""Discovery from several look-aside balancers: if one fails, the client asks the next one."""
+"""Finds service locations through several look-aside balancers, with failover between them."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcS
 
 
 class Balancers:
-    """Asks one balancer after another. If one fails or is too slow, it is skipped for a while.
+    """A client for several balancers that fails over to the next, and skips a failed or slow one for a while.
 
     The backoff is 0.1 s at first and doubles up to 10 s. If all balancers are being skipped, it asks them nevertheless.
     Thread-safe. Like gRPC's own channels, it must not be used in a process that was forked from one that has used it.
@@ -42,7 +42,7 @@ class Balancers:
         timeout_s: float = 1.0,
         scope: str = "",
     ) -> None:
-        """Take the addresses; connections are made when they are needed.
+        """Store the balancers' addresses. Connections are opened when they are needed.
 
         Args:
             addresses: `host:port` of each balancer.
@@ -66,14 +66,14 @@ class Balancers:
         self.watches = ServiceWatches(
             self._addresses, credentials=credentials, timeout_s=timeout_s, scope=scope, rotation=self._rotation
         )
-        """The watches of services, which the channels of these balancers share."""
+        """The background watches of services, shared by all channels that use these balancers."""
         weakref.finalize(self, self.watches.close)
         self._connections = make_balancer_pool(credentials)
 
     def pick(
         self, service: str, *, avoid: Collection[ServiceLocation] = (), timeout_s: float | None = None
     ) -> ServiceLocation:
-        """Return the best location of a service; if no location reports its load, a random one.
+        """Return the best location of a service, or a random one if no location reports its load.
 
         Args:
             service: Its name.
@@ -92,7 +92,7 @@ class Balancers:
     def discover(
         self, service: str, max_count: int = 0, *, timeout_s: float | None = None
     ) -> tuple[ServiceLocation, ...]:
-        """Return healthy locations of a service in random order, possibly none; all of them if `max_count` is 0.
+        """Return up to `max_count` healthy locations of a service in random order, or all if it is 0.
 
         Raises:
             BalancersUnavailableError: No balancer answers.
@@ -105,7 +105,7 @@ class Balancers:
         return parse_locations(response)
 
     def find_xds(self, service: str) -> XdsTarget | None:
-        """Return how gRPC itself finds a service by xDS; None: no balancer offers it, or they use TLS.
+        """Return the xDS target of a service, or None if no balancer offers one or the balancers use TLS.
 
         gRPC cannot take the credentials of these connections for others.
         """
@@ -127,11 +127,11 @@ class Balancers:
         return None
 
     def has_lost(self, target: XdsTarget) -> bool:
-        """Return whether the balancer behind a target has failed to answer since the target was found."""
+        """Return whether the balancer that serves an xDS target has had an outage since it was found."""
         return self._rotation.count_outages(target.balancer) != target.losses
 
     def close(self) -> None:
-        """Close the connections; open requests fail."""
+        """Close the connections to the balancers. Pending requests fail."""
         self.watches.close()
         for channel, _ in self._connections.close_and_remove_all():
             channel.close()
@@ -177,14 +177,17 @@ class Balancers:
 def _ask_for_best(
     request: DiscoverServicesRequest, stub: ServiceDiscoveryGrpcStub, limit_s: float
 ) -> DiscoverServicesResponse:
-    """Ask for the best locations, or for any if there are none: only those that report their load have a rank."""
+    """Ask a balancer for the best locations, and for any locations if it names none.
+
+    Only locations that report their load have a rank.
+    """
     deadline = time.monotonic() + limit_s
     best = stub.DiscoverTopServices(request, timeout=limit_s)
     return best if best.service_locations else stub.DiscoverServices(request, timeout=deadline - time.monotonic())
 
 
 def validate_addresses(addresses: object) -> tuple[str, ...]:
-    """Return the addresses as a tuple.
+    """Validate the balancers' addresses, and return them as a tuple.
 
     Raises:
         ValueError: There are none, or they are not `host:port` strings. A single string is a frequent error.
@@ -201,7 +204,7 @@ def validate_addresses(addresses: object) -> tuple[str, ...]:
 def choose_location(
     locations: Sequence[ServiceLocation], *, service: str, scope: str, avoid: Collection[ServiceLocation]
 ) -> ServiceLocation:
-    """Return the best location that is not in `avoid`; if all are, the one that comes first in `avoid`.
+    """Return the best location that is not in `avoid`, or else the one that is first in `avoid`.
 
     Raises:
         NoLocationError: There is none.

@@ -1,6 +1,6 @@
-"""A call of the synchronous channel that does not block: a future, or a stream of responses.
+"""Futures and response streams of the synchronous balanced channel.
 
-It stands for gRPC's own call of the current try, and has the same interface.
+Each wraps gRPC's own call of the current attempt, and has the same interface.
 """
 
 from __future__ import annotations
@@ -22,19 +22,22 @@ from quaestor_actors.client.routing import CallTry, RetryBudget, Router
 log = logging.getLogger(__name__)
 
 RouteFunction = Callable[[Callable[[], bool]], CallTry[grpc.Channel]]
-"""A function that blocks until the next try has a location, or raises `CallCancelledError` if cancelled."""
+"""A function that blocks until a call's next attempt has a location.
+
+It raises `CallCancelledError` if the call is cancelled.
+"""
 
 StartFunction = Callable[[grpc.Channel, float | None], Any]
 """A function that starts gRPC's own call on a channel, with a timeout, and returns it."""
 
 
 class TryRunner:
-    """Starts one try after another, until one of them is the call's result. Thread-safe."""
+    """Runs the attempts of one non-blocking call, retrying until one is final. Thread-safe."""
 
     def __init__(
         self, router: Router[grpc.Channel], attempts: RetryBudget, *, route: RouteFunction, start: StartFunction
     ) -> None:
-        """Start the first try. A call that waits for a location does so on another thread.
+        """Start the first attempt, on another thread if the call is to wait for a location.
 
         Raises:
             ClientError: There is no location, and the call does not wait for one.
@@ -46,9 +49,12 @@ class TryRunner:
         self._context = contextvars.copy_context()
         self._change_condition = threading.Condition()
         self._call: Any = None
-        """The current gRPC call, or a `ClientError`; None while a location is being searched."""
+        """The current attempt's gRPC call or `ClientError`, or None while a location is being chosen."""
         self._is_settled = False
-        """Whether no other try will follow: the caller has seen output of this one, or it is the last."""
+        """Whether the current attempt will not be retried.
+
+        Either the caller has seen its output, or it is the last attempt.
+        """
         self._has_ended = False
         self._callbacks: list[Callable[[], None]] = []
         if attempts.waits_for_ready:
@@ -57,16 +63,16 @@ class TryRunner:
             self._start_try()
 
     def __repr__(self) -> str:
-        """Describe the current try, as gRPC does."""
+        """Return the repr of the current attempt's gRPC call."""
         return "<call that waits for a location>" if self._call is None else repr(self._call)
 
     @property
     def has_ended(self) -> bool:
-        """Whether the last try has ended."""
+        """Whether the call's final attempt has ended."""
         return self._has_ended or (self._is_settled and self._call is not None and bool(self._call.done()))
 
     def read(self, read: Callable[[Any], Any]) -> Any:
-        """Return something that only a server sends, such as a message. From then on, the call is not retried."""
+        """Read server output, such as a message, from the current attempt. After that the call is not retried."""
         while True:
             with self._change_condition:
                 self._change_condition.wait_for(lambda: self._call is not None)
@@ -85,7 +91,7 @@ class TryRunner:
                 return found
 
     def await_end(self, timeout_s: float | None = None) -> Any:
-        """Return the last try when it has ended.
+        """Wait until the call's final attempt has ended, and return its gRPC call.
 
         Raises:
             grpc.FutureTimeoutError: It has not ended within the timeout.
@@ -96,7 +102,7 @@ class TryRunner:
             return self._call
 
     def cancel(self) -> bool:
-        """Cancel the call, at whichever try it is; return False if it has ended."""
+        """Cancel the call in its current attempt, and return False if it has already ended."""
         with self._change_condition:
             call, self._is_settled = self._call, True
             if call is None:
@@ -107,14 +113,14 @@ class TryRunner:
         return True
 
     def add_callback(self, callback: Callable[[], None]) -> bool:
-        """Call a function when the last try ends; return False if it has ended."""
+        """Register a callback for the end of the call, and return False if it has already ended."""
         with self._change_condition:
             if not self._has_ended:
                 self._callbacks.append(callback)
             return not self._has_ended
 
     def _await_is_last_try(self, call: Any) -> bool:
-        """Wait until it is known whether a try that has ended is the last one, and return that."""
+        """Wait until it is decided whether an ended attempt is retried, and return True if it is final."""
         with self._change_condition:
             self._change_condition.wait_for(lambda: self._has_ended or self._call is not call)
             return self._call is call
@@ -136,7 +142,7 @@ class TryRunner:
         call.add_done_callback(lambda _: self._on_try_ended(attempt, call))
 
     def _start_try_on_thread(self) -> None:
-        """Begin a try on a new thread, because neither the caller nor gRPC's own thread may wait."""
+        """Start an attempt on a new thread, because neither the caller nor gRPC's own thread may block."""
         threading.Thread(
             target=self._context.copy().run, args=(self._start_try_or_fail,), name="retry", daemon=True
         ).start()
@@ -195,10 +201,16 @@ def _to_client_error(error: Exception) -> ClientError:
 
 
 class BalancedCall(grpc.RpcError, grpc.Call, grpc.Future):  # type: ignore[type-arg] # generic only in the stubs
-    """The caller's handle. Like gRPC's own, it cancels the call when it is deleted."""
+    """The future or response stream of a balanced call.
+
+    Like gRPC's own, it cancels the call when it is deleted.
+    """
 
     def __init__(self, tries: TryRunner) -> None:
-        """Take the running tries, which do not refer to this object."""
+        """Store the runner of the call's attempts.
+
+        The runner holds no reference to this object.
+        """
         super().__init__()
         self._tries = tries
 
@@ -226,36 +238,36 @@ class BalancedCall(grpc.RpcError, grpc.Call, grpc.Future):  # type: ignore[type-
         return self._tries.read(lambda call: call.initial_metadata())
 
     def trailing_metadata(self) -> Any:
-        """Wait for the end, and return the trailing metadata."""
+        """Wait for the call to end, and return its trailing metadata."""
         return self._tries.await_end().trailing_metadata()
 
     def code(self) -> Any:
-        """Wait for the end, and return the status."""
+        """Wait for the call to end, and return its status code."""
         return self._tries.await_end().code()
 
     def details(self) -> Any:
-        """Wait for the end, and return the details of the status."""
+        """Wait for the call to end, and return the details of its status."""
         return self._tries.await_end().details()
 
     def debug_error_string(self) -> Any:
-        """Wait for the end, and return gRPC's own description of an error."""
+        """Wait for the call to end, and return gRPC's own description of an error."""
         return self._tries.await_end().debug_error_string()
 
     def result(self, timeout: float | None = None) -> Any:
-        """Wait for the end, and return the response or raise the error."""
+        """Wait for the call to end, and return its response or raise its error."""
         return self._tries.await_end(timeout).result()
 
     def exception(self, timeout: float | None = None) -> Any:
-        """Wait for the end, and return the error; None: there is none."""
+        """Wait for the call to end, and return its error, or None if it succeeded."""
         return self._tries.await_end(timeout).exception()
 
     def traceback(self, timeout: float | None = None) -> TracebackType | None:
-        """Wait for the end, and return the traceback of the error; None: there is none."""
+        """Wait for the call to end, and return the traceback of its error, or None if it succeeded."""
         found: TracebackType | None = self._tries.await_end(timeout).traceback()
         return found
 
     def cancel(self) -> bool:
-        """Cancel the call; return False if it has ended."""
+        """Cancel the call, and return False if it has already ended."""
         return self._tries.cancel()
 
     def cancelled(self) -> bool:
@@ -273,11 +285,11 @@ class BalancedCall(grpc.RpcError, grpc.Call, grpc.Future):  # type: ignore[type-
     is_active = running
 
     def time_remaining(self) -> Any:
-        """Return the seconds until the deadline; None: there is none."""
+        """Return the seconds until the call's deadline, or None if it has none."""
         return self._tries.attempts.compute_remaining_s(time.monotonic())
 
     def add_callback(self, callback: Callable[[], None]) -> bool:
-        """Call a function when the call ends; return False if it has ended."""
+        """Register a callback for the end of the call, and return False if it has already ended."""
         return self._tries.add_callback(callback)
 
     def add_done_callback(self, fn: Callable[[Any], None]) -> None:

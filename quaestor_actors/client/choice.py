@@ -1,4 +1,6 @@
-"""Chooses the member for a call without a question to a balancer: by running calls, speed, failures and affinity.
+"""Chooses the member for a call locally, by running calls, latency, failures and affinity.
+
+No balancer is asked.
 
 It has no I/O but the table in shared memory, and gets the time from its caller.
 """
@@ -24,10 +26,13 @@ from quaestor_actors.core.balancing.ejection import (
 from quaestor_actors.rpc.service_discovery_pb2 import CallCountsMsg, MemberMsg, PollServiceResponse
 
 MAX_COMPARED_MEMBERS = 32
-"""The most members that one call compares. That keeps the cost constant, and is nearly as good as all."""
+"""The maximum number of members that are compared for one call.
+
+That keeps the cost constant, and is nearly as good as comparing all.
+"""
 
 AFFINITY_OVERLOAD_FACTOR = 1.25
-"""The multiple of the mean load above which a full member loses the calls of its affinity."""
+"""The multiple of the mean load above which a full member's affinity calls go to other members."""
 
 SUSPECT_AFFINITY_SHARE = 0.5
 """The fraction of its affinity calls that a member keeps after its last calls have failed.
@@ -36,11 +41,16 @@ The other calls show whether its siblings do better.
 """
 
 LOAD_STEP = 0.25
-"""The step to which reported loads are rounded. They are up to a second old, and must not herd calls."""
+"""The step to which the members' reported loads are rounded down.
+
+They are up to a second old, and must not herd calls.
+"""
 
 SPEED_MARGIN = 0.2
 SPEED_NOISE_THRESHOLD = 2.5
-"""The allowance for chance in a member's speed: two standard deviations for exponential durations.
+"""The threshold above which a member's latency difference counts as more than noise.
+
+It is two standard deviations for exponential durations.
 
 A member's speed counts if the mean logarithm of its calls' durations differs from the usual one by `SPEED_MARGIN` plus
 this value divided by the square root of their number.
@@ -48,26 +58,35 @@ this value divided by the square root of their number.
 
 MAX_SPEED_SAMPLES = 100
 SPEED_HALF_LIFE_S = 15.0
-"""The half-life of speed samples, so that a slow member is tried again.
+"""The half-life of a member's latency samples, so that a slow member is tried again.
 
 A speed is the mean of at most `MAX_SPEED_SAMPLES` calls.
 """
 
 SPEED_PRIOR_SAMPLES = 5
-"""The number of calls at which half of a measured difference in speed is probably chance."""
+"""The number of latency samples at which half of a measured difference is attributed to chance."""
 
 MAX_SPEED_LOG = 3.0
-"""The limit for one speed sample: a call counts as at most 20 times as slow or as fast as usual."""
+"""The limit for the logarithm of one call's duration relative to the usual duration.
+
+A call counts as at most 20 times as slow or as fast as usual.
+"""
 
 RECENT_HALF_LIFE_S = 2.0
 FREQUENT_CALLS_THRESHOLD = 30
-"""The number of recent calls from which calls count as frequent: about ten a second."""
+"""The decaying count of recent calls from which a service counts as frequently called.
+
+It corresponds to about ten calls a second.
+"""
 
 ONLY_CLIENT_FRACTION = 0.95
 """The fraction of a service's recent calls that this host must start to count as its only client."""
 
 MAX_REPORT_BYTES = 60_000
-"""The size limit of a report. A balancer takes 64 KB; calls that do not fit wait for the next report."""
+"""The size limit of one report of call counts to a balancer.
+
+A balancer accepts 64 KB. Counts that do not fit wait for the next report.
+"""
 
 _BY_SPEED = attrgetter("likely_speed_log", "used_as")
 _BY_LAST_USE = attrgetter("used_as")
@@ -77,7 +96,7 @@ _MIXER = 0x9E3779B97F4A7C15
 
 
 class MemberStats:
-    """One location, with what the balancer has said about it and what this process has seen."""
+    """The load, latency and call counts of one member, from the balancer and from this process."""
 
     __slots__ = (
         "capacity",
@@ -101,43 +120,52 @@ class MemberStats:
     )
 
     def __init__(self, location: ServiceLocation) -> None:
-        """Start without calls."""
+        """Create the statistics for a location that has had no calls yet."""
         self.location = location
         self.hash_seed = _hash(location.address.encode())
         self.capacity = 1
         self.weight = 1.0
         """The member's capacity relative to the mean capacity."""
         self.share: float | None = None
-        """The share that the balancer has set; None: the full share."""
+        """The member's share of calls as set by the balancer, or None for the full share."""
         self.is_local = False
         self.row: int | None = None
         self.running_calls = 0
         """The number of running calls from this process."""
         self.other_load = 0.0
-        """The load that the calls of this host do not explain, in calls."""
+        """The part of the member's load that this host's calls do not explain, measured in calls."""
         self.foreign_calls: int | None = None
         self.reported_started_calls: int | None = None
-        """The member's total calls by its last report. `foreign_calls` has its running calls from other hosts."""
+        """The total number of calls that the member has started, according to its last report.
+
+        `foreign_calls` has its running calls from other hosts.
+        """
         self.ended_calls = 0
         self.failed_calls = 0
-        """The number of failed calls since the last report to a balancer. The ended calls count from then, too."""
+        """The number of failed calls since the last report to a balancer.
+
+        `ended_calls` covers the same period.
+        """
         self.used_as = 0
         """The sequence number of the member's last call among this process's calls to the service."""
         self.slowness = 1.0
         self.speed_log = 0.0
         self.speed_calls = 0.0
         self.likely_speed_log = 0.0
-        """The value of `speed_log`, shrunk towards 0 the fewer calls there were."""
+        """The member's mean log latency ratio, shrunk towards 0 when there are few samples."""
 
     def record_speed(self, log_ratio: float) -> None:
-        """Record the logarithm of the ratio of a call's duration to the usual duration of its method."""
+        """Add a latency sample, given as the logarithm of a call's duration over its method's usual one."""
         self.speed_calls = min(self.speed_calls + 1, MAX_SPEED_SAMPLES)
         limited = max(-MAX_SPEED_LOG, min(log_ratio, MAX_SPEED_LOG))
         self.speed_log += (limited - self.speed_log) / self.speed_calls
         self.decay_speed(1.0)
 
     def decay_speed(self, factor: float) -> None:
-        """Scale the weight of past calls by a factor, and use the speed only if chance does not explain it."""
+        """Reduce the weight of past latency samples by a factor, and recompute the latency factor.
+
+        The measured latency is only used if chance does not explain it.
+        """
         self.speed_calls *= factor
         is_clear = (abs(self.speed_log) - SPEED_MARGIN) * math.sqrt(self.speed_calls) > SPEED_NOISE_THRESHOLD
         self.slowness = math.exp(self.speed_log) if is_clear else 1.0
@@ -145,10 +173,13 @@ class MemberStats:
 
 
 class MemberPicker:
-    """Picks among the members of one service. The caller holds a lock; times are monotonic seconds."""
+    """Picks the member of one service that gets each call.
+
+    The caller must hold a lock. Times are monotonic seconds.
+    """
 
     def __init__(self, service: str, host_calls: HostCallTable) -> None:
-        """Start without members."""
+        """Create a picker that knows no members yet."""
         self.listed_members: list[MemberStats] = []
         """The members in the balancer's last answer, in random order."""
         self.affinity_key = ""
@@ -157,7 +188,7 @@ class MemberPicker:
         self._host_calls = host_calls
         self._random = random.Random()  # noqa: S311 - spreads load, keeps no secret
         self._members: dict[ServiceLocation, MemberStats] = {}
-        """The listed members, and others that still have calls, by location."""
+        """The statistics by location, for all listed members and for others that still have running calls."""
         self._same_host_first = False
         self._has_own_ranking = False
         self._all_report_load = False
@@ -169,18 +200,21 @@ class MemberPicker:
         self._partitioned_for: tuple[object, object] = None, None
         self._started_calls = 0
         self._last_renewal: tuple[float, int] | None = None
-        """The time of the last renewal, and the calls that this process had started until then."""
+        """The time of the last refresh of the statistics, and this process's started calls until then."""
         self._recent_host_calls = 0.0
         self._recent_service_calls = 0.0
-        """The decaying count of the service's recent calls. `_recent_host_calls` counts those from this host."""
+        """The exponentially decaying count of the service's recent calls from all hosts.
+
+        `_recent_host_calls` counts those from this host.
+        """
         self._is_only_client = False
 
     def needs_balancer(self, *, is_short: bool, may_skip: bool) -> bool:
-        """Return whether a balancer knows better where a call should go.
+        """Return whether the next call should ask a balancer instead of being routed locally.
 
         Args:
-            is_short: A question would take a noticeable part of the call's time.
-            may_skip: The user lets calls skip the question where it gains little.
+            is_short: Asking a balancer would take a noticeable part of the call's time.
+            may_skip: The user lets calls skip the balancer where it gains little.
         """
         if self.affinity_key or self._same_host_first:
             return False
@@ -193,12 +227,12 @@ class MemberPicker:
         )
 
     def list_ejected(self, now: float) -> list[ServiceLocation]:
-        """Return the members that this process has ejected, and the balancer has not."""
+        """Return the locations of the members that this process has ejected but the balancer has not."""
         self._partition_members(now)
         return [each.location for each, share in self._fixed_shares.items() if not share and each.share is None]
 
     def choose(self, *, affinity: bytes | None, avoided: Collection[ServiceLocation], now: float) -> MemberStats:
-        """Return the best one of the listed members, of which there must be some.
+        """Return the best listed member for a call. At least one member must be listed.
 
         Args:
             affinity: The call's value of the affinity key; None: it has none.
@@ -228,7 +262,7 @@ class MemberPicker:
         return best if drawn is None or self._count_calls(drawn) > self._count_calls(best) else drawn
 
     def start(self, location: ServiceLocation) -> MemberStats:
-        """Count a call at a location, which need not be listed. `end_call` must follow."""
+        """Count the start of a call at a location, listed or not. `end_call` must follow."""
         if (member := self._members.get(location)) is None:
             member = self._members[location] = MemberStats(location)
         self.running_calls += 1
@@ -242,7 +276,10 @@ class MemberPicker:
         return member
 
     def end_call(self, member: MemberStats, *, has_failed: bool | None, now: float) -> None:
-        """Count the end of a call. `has_failed` is None if it says nothing about the member."""
+        """Count the end of a call at a member.
+
+        `has_failed` is None if the outcome says nothing about the member.
+        """
         self.running_calls -= 1
         member.running_calls -= 1
         if member.row is not None:
@@ -255,7 +292,10 @@ class MemberPicker:
             self._ejections.record_calls(((member, FAILURE if has_failed else SUCCESS),), now=now)
 
     def collect_report(self) -> Iterator[CallCountsMsg]:
-        """Yield the calls for a balancer. Each ended call is reported once."""
+        """Yield each member's call counts for a report to a balancer.
+
+        Each ended call is reported once.
+        """
         size = 0
         for member in self._members.values():
             if member.ended_calls or member.running_calls:
@@ -299,7 +339,10 @@ class MemberPicker:
         self._update_loads(listed_members)
 
     def renew(self, now: float) -> None:
-        """Decay the statistics, and renew the claims in the host's table. Call this every few seconds."""
+        """Decay the statistics, and renew this process's entries in the host's shared call table.
+
+        Call this every few seconds.
+        """
         at, started = self._last_renewal or (now, self._started_calls)
         self._last_renewal = now, self._started_calls
         self._ejections.advance(now)
@@ -314,7 +357,7 @@ class MemberPicker:
             member.decay_speed(speed)
 
     def _update_loads(self, listed_members: Mapping[MemberStats, MemberMsg]) -> None:
-        """Find the load that other hosts cause, and whether there is any."""
+        """Estimate each member's load from other hosts, and whether this host is the only client."""
         is_explained = True
         for member, message in listed_members.items():
             foreign = max(0, message.running - self._count_host_calls(member))
@@ -338,7 +381,7 @@ class MemberPicker:
                 member.other_load = 0.0
 
     def _partition_members(self, now: float) -> None:
-        """Sort the listed members into those with a fixed share and the others, if anything has changed."""
+        """Split the listed members into those with a fixed share and those chosen by load, if needed."""
         ejections = self._ejections
         if ejections.shares and now >= ejections.next_probation_at:
             ejections.advance(now)
@@ -355,7 +398,7 @@ class MemberPicker:
     def _choose_by_affinity(
         self, value: bytes, by_load: Sequence[MemberStats], shares: Mapping[MemberStats, float]
     ) -> MemberStats:
-        """Return the first member in the value's own order that takes the call (rendezvous hashing)."""
+        """Choose a member for an affinity value by rendezvous hashing, skipping overloaded members."""
         key = _hash(value)
         members, overload_threshold = [*by_load, *shares], None
         for member in sorted(members, key=lambda each: _mix(key ^ each.hash_seed)):
@@ -379,7 +422,7 @@ class MemberPicker:
         return SUSPECT_AFFINITY_SHARE if member in self._ejections.suspects else 1.0
 
     def _find_least_loaded(self, members: Sequence[MemberStats]) -> MemberStats:
-        """Return the member at which a call would end first.
+        """Return the member with the lowest expected completion time for a new call.
 
         Of equal ones, a busy service takes the one that seems faster, which costs nothing if that is chance. A quiet
         one takes the least recently used, so that all get calls.

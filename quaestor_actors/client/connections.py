@@ -44,7 +44,7 @@ class ChannelPool(Generic[L, C]):
     """Keeps channels open for further calls. Thread-safe."""
 
     def __init__(self, connect: Callable[[L], C], *, idle_s: float) -> None:
-        """Start without channels.
+        """Create an empty pool.
 
         Args:
             connect: Makes a channel; must not block.
@@ -61,7 +61,7 @@ class ChannelPool(Generic[L, C]):
         self.is_closed = False
 
     def acquire(self, location: L) -> PooledChannel[L, C]:
-        """Return a connection for one call. The caller must give it back.
+        """Return a location's pooled channel for one call. The caller must release it afterwards.
 
         Raises:
             ValueError: The pool is closed; the message is that of a closed gRPC channel.
@@ -83,7 +83,7 @@ class ChannelPool(Generic[L, C]):
             connection.idle_since = now
 
     def retire(self, connection: PooledChannel[L, C]) -> None:
-        """Start no more calls on a connection that failed; its running calls continue."""
+        """Stop using a failed channel for new calls. Its running calls continue."""
         with self._lock:
             if connection.is_retired or self.is_closed:
                 return
@@ -92,7 +92,10 @@ class ChannelPool(Generic[L, C]):
             self._retired_channels.append(connection)
 
     def remove_unused(self, now: float) -> list[C]:
-        """Remove and return the channels to close: those without calls that have failed or were idle for too long."""
+        """Remove and return the unused channels that have failed or were idle for too long.
+
+        The caller closes them.
+        """
         if now < self._next_idle_check_at and not self._retired_channels:
             return []
         with self._lock:

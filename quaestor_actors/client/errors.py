@@ -22,7 +22,7 @@ class ClientError(grpc.aio.AioRpcError, grpc.Call, grpc.Future):  # type: ignore
     """
 
     def __init__(self, code: grpc.StatusCode, sentence: str, *facts: Any) -> None:
-        """Take the status of the failed call, and the arguments of the derived class for pickling."""
+        """Store the status of the failed call, and the subclass's arguments for pickling."""
         super().__init__(code, grpc.aio.Metadata(), grpc.aio.Metadata(), details=sentence, debug_error_string=sentence)
         self._message = sentence
         self._pickle_arguments = facts
@@ -31,11 +31,11 @@ class ClientError(grpc.aio.AioRpcError, grpc.Call, grpc.Future):  # type: ignore
         return self._message
 
     def __reduce__(self) -> tuple[type[ClientError], tuple[Any, ...]]:
-        """Pickle the arguments, not the text."""
+        """Pickle the error by its constructor arguments instead of its text."""
         return type(self), self._pickle_arguments
 
     def __iter__(self) -> Iterator[Any]:
-        """Return the call as a stream, which fails at its first message."""
+        """Return this error as a response stream that raises at its first message."""
         return self
 
     def __next__(self) -> NoReturn:
@@ -50,23 +50,23 @@ class ClientError(grpc.aio.AioRpcError, grpc.Call, grpc.Future):  # type: ignore
         return self
 
     def traceback(self, timeout: float | None = None) -> TracebackType | None:  # noqa: ARG002
-        """Return where this error was raised."""
+        """Return the traceback of this error."""
         return self.__traceback__
 
     def add_done_callback(self, fn: Callable[[Any], None]) -> None:
-        """Call a function with this call at once."""
+        """Call the callback at once, because the call has already ended."""
         fn(self)
 
     def add_callback(self, callback: Callable[[], None]) -> bool:  # noqa: ARG002
-        """Return False: the call has ended."""
+        """Return False, because the call has already ended."""
         return False
 
     def done(self) -> bool:
-        """Return True: the call has ended."""
+        """Return True, because the call has already ended."""
         return True
 
     def running(self) -> bool:
-        """Return False: the call has ended."""
+        """Return False, because the call has already ended."""
         return False
 
     is_active = cancel = cancelled = running
@@ -80,7 +80,7 @@ class CallCancelledError(ClientError):
     """The caller has cancelled a call, or closed its channel, while it waited for a location."""
 
     def __init__(self, reason: str) -> None:
-        """Take the details of the status CANCELLED."""
+        """Create the error with the status CANCELLED and the given details."""
         super().__init__(grpc.StatusCode.CANCELLED, reason, reason)
 
     def result(self, timeout: float | None = None) -> NoReturn:  # noqa: ARG002 - gRPC's signature, as below
@@ -90,7 +90,7 @@ class CallCancelledError(ClientError):
     exception = traceback = result
 
     def cancelled(self) -> bool:
-        """Return True."""
+        """Return True, because the call was cancelled."""
         return True
 
 
@@ -98,7 +98,7 @@ class NotReadyError(ClientError):
     """A call with `wait_for_ready` has reached no location in time. The status code is DEADLINE_EXCEEDED."""
 
     def __init__(self, reason: str) -> None:
-        """Take a description of what the call was last waiting for."""
+        """Create the error from a description of what the call was last waiting for."""
         sentence = f"the deadline passed before a location was ready: {reason}"
         super().__init__(grpc.StatusCode.DEADLINE_EXCEEDED, sentence, reason)
 
@@ -107,7 +107,7 @@ class NoLocationError(ClientError):
     """No healthy location offers the service at the moment. The status code is UNAVAILABLE."""
 
     def __init__(self, service_name: str, scope: str) -> None:
-        """Name the service and the scope."""
+        """Create the error for a service and its scope."""
         of_scope = f" in the scope {scope!r}" if scope else ""
         sentence = f"no healthy location offers the service {service_name!r}{of_scope}"
         super().__init__(grpc.StatusCode.UNAVAILABLE, sentence, service_name, scope)
@@ -117,13 +117,13 @@ class NoLocationError(ClientError):
 
 @dataclass(frozen=True, slots=True)
 class BalancerFailure:
-    """Why one balancer did not answer."""
+    """The address of a balancer that did not answer, and the reason."""
 
     address: str
     reason: str
 
     def __str__(self) -> str:
-        """`address: reason`."""
+        """Format the failure as `address: reason`."""
         return f"{self.address}: {self.reason}"
 
 
@@ -131,7 +131,7 @@ class BalancersUnavailableError(ClientError):
     """No balancer answered. The status code is UNAVAILABLE."""
 
     def __init__(self, failures: tuple[BalancerFailure, ...]) -> None:
-        """List the failure of each balancer, in the order in which they were asked."""
+        """Create the error from each balancer's failure, in the order in which they were asked."""
         reasons = "; ".join(str(failure) for failure in failures)
         super().__init__(grpc.StatusCode.UNAVAILABLE, f"no balancer answers: {reasons}", failures)
         self.failures = failures
@@ -141,7 +141,7 @@ class DiscoveryTimeoutError(ClientError):
     """The caller's timeout passed before a balancer answered. The status code is DEADLINE_EXCEEDED."""
 
     def __init__(self, failures: tuple[BalancerFailure, ...]) -> None:
-        """List the failures of the balancers that were asked until then."""
+        """Create the error from the failures of the balancers that were asked before the timeout."""
         reasons = "; ".join(str(failure) for failure in failures) or "none was asked"
         sentence = f"the deadline passed before a balancer answered: {reasons}"
         super().__init__(grpc.StatusCode.DEADLINE_EXCEEDED, sentence, failures)

@@ -1,4 +1,4 @@
-"""The running calls of all client processes on this host, in shared memory.
+"""Shares the running call counts of all client processes on this host through shared memory.
 
 A process that saw only its own calls would send one to a member that another process keeps busy. So the processes of
 one user share a small table for each service: a row for each member, and a column for each process.
@@ -24,20 +24,29 @@ from typing import Literal
 SHARED_MEMORY_DIRECTORY = Path("/dev/shm")  # noqa: S108 - the owner and the mode of our directory in it are checked
 
 COLUMNS = 64
-"""The number of processes in a table. Further ones see the others' calls, but do not publish their own."""
+"""The maximum number of processes in a shared call table, each with one column.
+
+Further processes see the others' calls, but do not publish their own.
+"""
 
 ROWS = 256
 MAX_SHARED_MEMBERS = 192
-"""The most members whose calls are shared. With more, two processes rarely choose the same one."""
+"""The maximum number of members whose call counts are shared between processes.
+
+With more members, two processes rarely choose the same one.
+"""
 
 MAX_CALLS_PER_CELL = 255
-"""The largest number of calls in a cell, which is one byte."""
+"""The largest call count that fits into a one-byte cell of the table."""
 
 DEAD_AFTER_MS = 6_000
-"""The milliseconds without a renewal after which a column or a row is free."""
+"""The milliseconds without a renewal after which a claim on a table column or row expires."""
 
 ABANDONED_AFTER_S = 3600
-"""The seconds without use after which a table is removed by the next process that makes one."""
+"""The seconds without use after which a table's file is removed.
+
+The next process that creates a table removes it.
+"""
 
 _WORD_FORMAT: Literal["Q"] = "Q"
 _OWNERS_OFFSET, _RENEWED_OFFSET, _STARTED_OFFSET, _KEYS_OFFSET, _ROWS_RENEWED_OFFSET = (
@@ -47,16 +56,19 @@ _OWNERS_OFFSET, _RENEWED_OFFSET, _STARTED_OFFSET, _KEYS_OFFSET, _ROWS_RENEWED_OF
     3 * COLUMNS,
     3 * COLUMNS + ROWS,
 )
-"""The offsets at which the lists of 64-bit words begin."""
+"""The offsets of the arrays in the table's header, counted in 64-bit words."""
 _CELLS_BYTE_OFFSET = 8 * (3 * COLUMNS + 2 * ROWS)
 _TABLE_BYTES = _CELLS_BYTE_OFFSET + ROWS * COLUMNS
 
 
 class HostCallTable:
-    """This process's view of one table. Without shared memory, it sees no other calls. The caller holds a lock."""
+    """A shared-memory table of the running calls from each process on this host to each member.
+
+    Without shared memory, this process sees no other calls. The caller must hold a lock.
+    """
 
     def __init__(self, name: str) -> None:
-        """Open nothing yet. Processes that give the same name share a table."""
+        """Store the table's name without opening it. Processes that use the same name share a table."""
         self._name = name
         self._owner = secrets.randbits(63) + 1
         self._path: Path | None = None
@@ -68,7 +80,7 @@ class HostCallTable:
         """The other processes' numbers of started calls at the last renewal."""
 
     def count_other_processes_calls(self, row: int) -> int:
-        """Return the running calls of the other processes at the member of a row."""
+        """Return the number of calls that other processes are running at the member in a row."""
         if (memory := self._memory) is None:
             return 0
         start = _CELLS_BYTE_OFFSET + row * COLUMNS
@@ -76,13 +88,13 @@ class HostCallTable:
         return sum(cells) - (0 if self._column is None else cells[self._column])
 
     def publish_counts(self, row: int, *, running_calls: int, started_calls: int) -> None:
-        """Publish this process's running calls at one member, and the number of all calls that it has started."""
+        """Write this process's running calls at one member, and its total started calls, to the table."""
         if self._memory is not None and (column := self._column) is not None:
             self._memory[_CELLS_BYTE_OFFSET + row * COLUMNS + column] = min(running_calls, MAX_CALLS_PER_CELL)
             self._words[_STARTED_OFFSET + column] = started_calls
 
     def renew(self, members: Iterable[tuple[str, int]], *, started_calls: int) -> tuple[dict[str, int], int]:
-        """Claim a column and the members' rows again.
+        """Renew this process's claims on its column and on the members' rows, and rewrite its counts.
 
         Args:
             members: The address of each one, with this process's running calls there.
@@ -111,7 +123,10 @@ class HostCallTable:
         )
 
     def close(self) -> None:
-        """Free the column, and remove the table if no other process has one. The next renewal opens it again."""
+        """Free this process's column, and remove the table if no other process uses it.
+
+        The next renewal opens the table again.
+        """
         if (memory := self._memory) is None:
             return
         if self._column is not None and self._words[_OWNERS_OFFSET + self._column] == self._owner:
@@ -144,7 +159,10 @@ class HostCallTable:
         self._words[_OWNERS_OFFSET + column] = 0
 
     def _claim_row(self, address: str, now_ms: int) -> int | None:
-        """Return the first row after the address's hash that has the address, or else the first free one."""
+        """Claim and return the table row for a member's address, or return None if no row is free.
+
+        It is the first row after the address's hash that has the address, or else the first free one.
+        """
         words, key = self._words, int.from_bytes(blake2b(address.encode(), digest_size=8).digest())
         row = next((each % ROWS for each in range(key, key + ROWS) if words[_KEYS_OFFSET + each % ROWS] == key), None)
         if row is None:
@@ -155,7 +173,10 @@ class HostCallTable:
         return row
 
     def _open_table(self) -> mmap.mmap | None:
-        """Return the table, opened anew if its file was removed; None: there is no usable shared memory."""
+        """Return the mapped table, or None if there is no usable shared memory.
+
+        The table is opened again if its file was removed.
+        """
         with suppress(OSError):
             if self._memory is not None and self._path is not None and self._path.stat().st_ino == self._inode:
                 os.utime(self._path)
@@ -193,7 +214,7 @@ def _is_dead(renewed_ms: int, now_ms: int) -> bool:
 
 
 def _make_directory() -> Path:
-    """Return the user's directory for tables.
+    """Create and return this user's private directory for call tables.
 
     Raises:
         OSError: It cannot be made, or somebody else could change it.

@@ -1,4 +1,7 @@
-"""Decides which balancer is asked next, and which ones are skipped for a while. It has no I/O and reads no clock."""
+"""Decides which balancer is asked next, and which ones are in backoff.
+
+It does no I/O and reads no clock.
+"""
 
 from __future__ import annotations
 
@@ -11,10 +14,13 @@ from quaestor_actors.client.errors import BalancerFailure, BalancersUnavailableE
 from quaestor_actors.util.backoff import grow_delay
 
 TOO_SLOW = "too slow"
-"""The reason for a balancer that has not answered in time."""
+"""The failure reason that is recorded for a balancer that has timed out."""
 
 FIRST_BACKOFF_S = 0.1
-"""The backoff after a balancer's first failure; it doubles with each further failure in a row."""
+"""The backoff in seconds after a balancer's first failure.
+
+It doubles with each further failure in a row.
+"""
 
 MAX_BACKOFF_S = 10.0
 
@@ -27,10 +33,10 @@ connection avoids both.
 
 
 class BalancerRotation:
-    """The sequence in which balancers are asked, and their backoffs. Thread-safe."""
+    """Tracks the round-robin order of the balancers, and their backoffs. Thread-safe."""
 
     def __init__(self, count: int, *, first: int = 0) -> None:
-        """Rotate over `count` balancers, beginning with number `first`."""
+        """Create a rotation over `count` balancers that begins at the index `first`."""
         self._lock = threading.Lock()
         self._next_index = first % count
         self._consecutive_failures = [0] * count
@@ -40,10 +46,10 @@ class BalancerRotation:
         self._reconnected_at = [-math.inf] * count
 
     def choose_order(self, now: float) -> tuple[int, ...]:
-        """Return the order in which a question goes to the balancers, until one of them answers.
+        """Return the indexes of the balancers in the order in which a request should try them.
 
-        Balancers in backoff come last, sorted by the end of their backoffs. When a backoff is over, one question tries
-        the balancer, and the other questions still skip it meanwhile.
+        Balancers in backoff come last, sorted by the end of their backoffs. When a backoff is over, one request tries
+        the balancer, and the other requests still skip it meanwhile.
         """
         with self._lock:
             count = len(self._consecutive_failures)
@@ -56,10 +62,10 @@ class BalancerRotation:
             return (*available, *in_backoff)
 
     def record_failure(self, number: int, *, asked_at: float, now: float) -> bool:
-        """Start a balancer's backoff, longer with each failure in a row. Simultaneous failures count once.
+        """Record a balancer's failure and start its backoff. Simultaneous failures count once.
 
         Returns:
-            Whether the next question to this balancer needs a new connection.
+            Whether the next request to this balancer needs a new connection.
         """
         with self._lock:
             if asked_at < self._failed_at[number]:
@@ -90,12 +96,12 @@ class BalancerRotation:
 
 
 class FailoverRequest:
-    """One discovery request, which goes from balancer to balancer within the caller's timeout."""
+    """Tracks the deadline and the failures of one discovery request as it tries each balancer."""
 
     def __init__(
         self, *, addresses: tuple[str, ...], rotation: BalancerRotation, timeout_s: float, deadline: float
     ) -> None:
-        """Start with the first balancer.
+        """Store the balancers and the timeouts of the request.
 
         Args:
             addresses: The balancers, by their number in the rotation.
@@ -126,7 +132,7 @@ class FailoverRequest:
         """Record that a balancer failed. If the request itself is invalid, raise the error.
 
         Returns:
-            Whether the next question to this balancer needs a new connection.
+            Whether the next request to this balancer needs a new connection.
         """
         code = error.code()
         if code is grpc.StatusCode.INVALID_ARGUMENT:

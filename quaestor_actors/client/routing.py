@@ -1,4 +1,6 @@
-"""Decides where each try of a call goes, and whether another one follows. Both kinds of channel use it.
+"""Chooses the location for each attempt of a call, and decides about retries.
+
+The synchronous and the asyncio channel both use it.
 
 `Router.route` does no I/O. It yields what the channel has to do meanwhile: to ask a balancer, or to wait.
 """
@@ -28,25 +30,33 @@ from quaestor_actors.client.service_watch import ServiceWatches, WatchState
 from quaestor_actors.util.server_errors import SERVER_ERRORS
 
 REDISCOVERY_DELAY_S = 0.15
-"""The delay before the next search, if there was no location or only those where the call has failed.
+"""The seconds before discovery is repeated for a call that found no usable location.
+
+Either there was no location, or the call had failed at all of them.
 
 The successor of a member may serve a moment before balancers know it.
 """
 
 AVOID_LOCATION_S = 1.0
-"""For how long calls avoid a location where no server answered. Meanwhile, balancers notice it, too."""
+"""The seconds for which calls avoid a location where no server answered.
+
+Meanwhile, the balancers notice the failure, too.
+"""
 
 DISCOVERY_TIME_FRACTION = 0.25
-"""The fraction of its timeout that a call gives to a balancer, if the channel knows the last locations."""
+"""The fraction of a call's timeout that it may spend waiting for a balancer.
+
+It applies if the channel can fall back to the last known locations.
+"""
 
 SKIP_BALANCERS_S = 2.0
-"""The seconds for which calls ask no balancer after none has answered."""
+"""The seconds for which calls skip the balancers after none of them has answered."""
 
 LONG_CALL_FACTOR = 10
-"""The ratio of a call's usual duration to that of a question to a balancer from which the call is long."""
+"""How many times longer than a request to a balancer a call must usually take to count as long."""
 
 BALANCER_PROBE_INTERVAL_S = 1.0
-"""The interval at which a short call asks a balancer anyway, to measure how long a question takes."""
+"""The seconds after which a short call asks a balancer anyway, to measure the balancer's latency."""
 
 DURATION_WINDOW_CALLS = 200
 """The number of calls over which the usual duration of a method is averaged."""
@@ -55,24 +65,30 @@ C = TypeVar("C")
 
 
 class AskBalancer(NamedTuple):
-    """A step for the channel: call `pick` of the balancers, and send its location or throw its error."""
+    """The router's instruction to the channel to ask the balancers for a location.
+
+    The channel calls `pick` of the balancers, and sends back the location or throws the error.
+    """
 
     avoid: dict[ServiceLocation, None]
     timeout_s: float | None
 
 
 class WaitStep(NamedTuple):
-    """A step for the channel: wait for this time, or until the future is done."""
+    """The router's instruction to the channel to wait for some seconds, or until a future is done."""
 
     seconds: float
     until: Future[None] | None = None
 
 
 class UsualDuration:
-    """An estimate of how long an operation usually takes. It needs no lock: a lost measurement is harmless."""
+    """A running estimate of how long an operation usually takes.
+
+    It needs no lock, because a lost measurement is harmless.
+    """
 
     def __init__(self) -> None:
-        """Start without a measurement."""
+        """Create an estimate that has no measurements yet."""
         self._usual_s = 0.0
         self._mean_log = 0.0
         self._count = 0
@@ -89,41 +105,41 @@ class UsualDuration:
         return log - self._mean_log
 
     def is_long_compared_to(self, question: UsualDuration) -> bool:
-        """Return whether a question to a balancer is a small part of such a call."""
+        """Return whether this duration is much longer than that of a request to a balancer."""
         return self._usual_s >= LONG_CALL_FACTOR * question._usual_s
 
 
 class LocationPreference:
-    """The location that calls stay with for a while, and those that they avoid.
+    """Remembers the sticky location that calls keep using, and the failed locations that they avoid.
 
     Balancers keep naming a location for a moment after its server has ended, perhaps as the best one. If each call had
     to find that out, it would lose its tries. This class only assigns, so threads need no lock.
     """
 
     def __init__(self, stick_s: float) -> None:
-        """Stay with a location for this long; 0: choose a new one for each call."""
+        """Store how long calls keep using one location. With 0, each call chooses anew."""
         self._stick_s = stick_s
         self._sticky_location: tuple[ServiceLocation, float] | None = None
         self._failure_times: dict[ServiceLocation, float] = {}
-        """The times of the last failures, the oldest first."""
+        """The time of the last failure of each location, the oldest first."""
 
     def get_sticky_location(self, now: float) -> ServiceLocation | None:
-        """Return the location to stay with, or None."""
+        """Return the location that calls currently stick to, or None."""
         chosen = self._sticky_location
         return chosen[0] if chosen is not None and now < chosen[1] else None
 
     def stick_to(self, location: ServiceLocation, now: float) -> None:
-        """Stay with this location from now on."""
+        """Make calls stick to this location for the configured time."""
         self._sticky_location = (location, now + self._stick_s)
 
     def unstick(self, location: ServiceLocation) -> None:
-        """Stop staying with a location."""
+        """Stop calls from sticking to a location, if they do."""
         chosen = self._sticky_location
         if chosen is not None and chosen[0] == location:
             self._sticky_location = None
 
     def avoid_location(self, location: ServiceLocation, now: float) -> None:
-        """Avoid a location where no server answered, and stop staying with it."""
+        """Make calls avoid a location where no server answered, and stop sticking to it."""
         self.unstick(location)
         others = {
             other: at for other, at in self._failure_times.items() if other != location and now < at + AVOID_LOCATION_S
@@ -131,12 +147,12 @@ class LocationPreference:
         self._failure_times = {**others, location: now}
 
     def list_avoided(self, now: float) -> dict[ServiceLocation, None]:
-        """Return the locations that failed lately, the last one at the end."""
+        """Return the locations that have failed recently, the most recent one last."""
         return {location: None for location, at in self._failure_times.items() if now < at + AVOID_LOCATION_S}
 
 
 class RetryBudget:
-    """The state that all tries of one call share: the remaining tries, the deadline, and failed locations."""
+    """The remaining tries, the deadline and the failed locations of one call across its attempts."""
 
     def __init__(
         self,
@@ -148,7 +164,7 @@ class RetryBudget:
         usual_duration: UsualDuration | None = None,
         can_repeat: bool = True,
     ) -> None:
-        """Begin the call now.
+        """Create the budget for a call whose timeout starts now.
 
         Args:
             max_tries: The most tries that reach a server.
@@ -165,20 +181,20 @@ class RetryBudget:
         self.waits_for_ready = bool(wait_for_ready)
         self.usual_duration = usual_duration
         self.failed_locations: dict[ServiceLocation, None] = {}
-        """The locations at which the call failed, in this order."""
+        """The locations at which the call has failed, in the order of the failures."""
         self.last_obstacle: ClientError | str = ""
-        """The error or condition that the call was last waiting on."""
+        """The error or the reason for which the call last had to wait or retry."""
 
     def compute_remaining_s(self, now: float) -> float | None:
-        """Return the rest of the call's timeout, at least 0; None: there is no timeout."""
+        """Return the seconds until the call's deadline, at least 0, or None without a timeout."""
         return None if math.isinf(self._deadline) else max(0.0, self._deadline - now)
 
     def clamp_to_deadline(self, seconds: float, now: float) -> float:
-        """Return this time, or the rest of the call's timeout if that is shorter."""
+        """Return the given seconds, limited to the time left until the call's deadline."""
         return min(seconds, max(0.0, self._deadline - now))
 
     def check_deadline(self, now: float) -> None:
-        """Raise the error of a call whose time has passed without a location that it could reach."""
+        """Raise an error if the call's deadline has passed before it reached any location."""
         if now < self._deadline:
             return
         if isinstance(self.last_obstacle, BalancersUnavailableError | DiscoveryTimeoutError):
@@ -186,7 +202,7 @@ class RetryBudget:
         raise NotReadyError(str(self.last_obstacle)) if self.last_obstacle else DiscoveryTimeoutError(())
 
     def may_retry_discovery(self, error: ClientError, now: float) -> bool:
-        """Record that there was no location, and return whether to search again after a delay."""
+        """Record that discovery found no location, and return whether to repeat it after a delay."""
         self.last_obstacle = error
         if self.waits_for_ready:
             return True
@@ -194,11 +210,11 @@ class RetryBudget:
         return isinstance(error, NoLocationError) and self._remaining_tries > 0 and self.has_time_to_wait(now)
 
     def has_time_to_wait(self, now: float) -> bool:
-        """Return whether the call can wait for another location."""
+        """Return whether the call's deadline leaves time to wait and repeat discovery."""
         return now + REDISCOVERY_DELAY_S < self._deadline
 
     def may_try_again(self, code: grpc.StatusCode, details: str | None, location: ServiceLocation) -> bool:
-        """Record a try that failed without any response message, and return whether to try again.
+        """Record an attempt that failed before any response, and return whether to retry the call.
 
         Only UNAVAILABLE says that no server was there. With any other status, a server has answered.
         """
@@ -214,12 +230,15 @@ class RetryBudget:
 
 
 def _is_connect_failure(details: str, location: ServiceLocation) -> bool:
-    """Return whether gRPC says that it has no connection. A server that passes such a text on names another port."""
+    """Return whether an error's details say that gRPC could not connect to this location.
+
+    A server that passes such a text on names another port.
+    """
     return details.startswith("failed to connect to all addresses") and f":{location.port}:" in details
 
 
 class CallTry(NamedTuple, Generic[C]):
-    """One try of a call. The channel must pass it to `Router.end_try`."""
+    """One attempt of a call at one location. The channel must pass it to `Router.end_try`."""
 
     connection: PooledChannel[ServiceLocation, C]
     member: MemberStats
@@ -227,7 +246,7 @@ class CallTry(NamedTuple, Generic[C]):
 
 
 class Router(Generic[C]):
-    """Chooses the location of each try, and keeps the connections. Thread-safe."""
+    """Chooses the location for each attempt of a call, and pools the connections. Thread-safe."""
 
     def __init__(
         self,
@@ -238,7 +257,7 @@ class Router(Generic[C]):
         stick_s: float,
         may_skip_balancer: bool,
     ) -> None:
-        """Route calls to a service. `may_skip_balancer` is the argument `xds` of the channels."""
+        """Create the router for one service. `may_skip_balancer` is the channels' argument `xds`."""
         self.service = service
         self.watch = watches.get_or_create(service)
         self.connections = connections
@@ -250,7 +269,7 @@ class Router(Generic[C]):
         self._skip_balancers_until = 0.0
 
     def route(self, attempts: RetryBudget) -> Generator[AskBalancer | WaitStep, ServiceLocation | None, CallTry[C]]:
-        """Return the next try of a call.
+        """Choose the location of a call's next attempt, yielding steps for the channel to perform.
 
         Raises:
             ClientError: There is no location.
@@ -283,7 +302,7 @@ class Router(Generic[C]):
     def end_try(
         self, attempt: CallTry[C], code: grpc.StatusCode | None, usual_duration: UsualDuration | None = None
     ) -> None:
-        """Count the end of a try. It closes nothing, because gRPC's threads may call it.
+        """Record an attempt's outcome and release its connection. gRPC's threads may call it, so it closes nothing.
 
         Args:
             attempt: The try.
@@ -317,7 +336,10 @@ class Router(Generic[C]):
     def _find_location(
         self, attempts: RetryBudget
     ) -> Generator[AskBalancer | WaitStep, ServiceLocation | None, ServiceLocation]:
-        """Return the best location: by a balancer if it knows better and answers, or else by the last members."""
+        """Return the best location for a call, from a balancer or from the last known members.
+
+        A balancer is asked if it knows better, and its choice is used if it answers.
+        """
         watch, choice = self.watch, self.watch.picker
         if watch.state is WatchState.STARTING:
             yield from self._await_members(attempts)
@@ -352,7 +374,7 @@ class Router(Generic[C]):
             return choice.choose(affinity=affinity, avoided=avoided, now=now).location
 
     def _await_members(self, attempts: RetryBudget) -> Generator[WaitStep, ServiceLocation | None, None]:
-        """Wait for the first answer of a watch that has just started."""
+        """Wait for the first member list of a service watch that has just started."""
         watch, watches, now = self.watch, self._watches, time.monotonic()
         update = watch.next_update
         limit_s = attempts.clamp_to_deadline(watches.timeout_s * (len(watches.addresses) + 1), now)
@@ -363,7 +385,7 @@ class Router(Generic[C]):
         if watch.picker.listed_members:
             return
         if watch.state is WatchState.FAILING and {each.reason for each in watch.failures} == {TOO_SLOW}:
-            # Another question would take as long again.
+            # Another request would take as long again.
             raise BalancersUnavailableError(watch.failures)
         if attempts.compute_remaining_s(time.monotonic()) == 0:
             raise DiscoveryTimeoutError(watches.list_timeout_failures())
@@ -382,7 +404,10 @@ class Router(Generic[C]):
 
 
 def _find_metadata_value(metadata: Iterable[tuple[str, Any]] | None, key: str) -> bytes | None:
-    """Return the values of a key, joined as gRPC does for its own hashing; None: there are none."""
+    """Return the values of a metadata key joined by commas, or None if there are none.
+
+    gRPC joins them in the same way for its own hashing.
+    """
     names = key, key.encode()
     values = [value.encode() if isinstance(value, str) else value for name, value in metadata or () if name in names]
     return b",".join(values) if values else None

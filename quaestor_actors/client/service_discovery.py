@@ -1,4 +1,7 @@
-"""The Python client of the C# original: one balancer, one service."""
+"""A simple discovery client for one balancer and one service.
+
+It is compatible with the Python client of the original C# project.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,10 @@ from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
 
 TIMEOUT_S = 5.0
-"""The timeout of one request, including the connection. The original has none."""
+"""The timeout of one discovery request, including the time to connect.
+
+The original project's client has none.
+"""
 
 
 class ServiceDiscovery:
@@ -32,7 +38,7 @@ class ServiceDiscovery:
         scope: str = "",
         max_count: int = 1,
     ) -> None:
-        """Take the address and the service; there is no connection yet.
+        """Store the balancer's address and the service's name, without connecting yet.
 
         Args:
             host_name: Host name of the balancer.

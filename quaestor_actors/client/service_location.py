@@ -9,7 +9,10 @@ from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesResponse
 
 @dataclass(frozen=True, slots=True)
 class ServiceLocation:
-    """One healthy location of a service. The names of the class and its fields are those of the original client."""
+    """One healthy location of a service.
+
+    The names of the class and its fields are those of the original project's client.
+    """
 
     service_name: str
     host_name: str

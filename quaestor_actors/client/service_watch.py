@@ -1,4 +1,6 @@
-"""Keeps the members of each service current, for the channels of one `Balancers`, and reports their calls.
+"""Keeps the member list of each service up to date, and reports call counts to the balancers.
+
+The channels of one `Balancers` share these watches.
 
 Each service in use has a thread with one open `PollService` request. It is the same for asyncio, so a busy event loop
 delays no update. The thread ends when the service has had no call for a while; the last members stay.
@@ -32,31 +34,42 @@ from quaestor_actors.util.tracing import bypass_interceptors
 
 MIN_HOLD_S = 1.0
 MAX_HOLD_S = 3.0
-"""The longest time for which a balancer holds a poll if nothing changes. `MIN_HOLD_S` is the shortest."""
+"""The maximum seconds for which a balancer keeps a long poll open if nothing changes.
+
+`MIN_HOLD_S` is the minimum.
+"""
 
 IDLE_TIMEOUT_S = 10.0
-"""The seconds without a call after which the thread ends."""
+"""The seconds without a call after which a service's watch thread ends."""
 
 FIRST_RETRY_DELAY_S = 0.1
 MAX_RETRY_DELAY_S = 0.5
-"""The longest delay after no balancer has answered. The delay starts at `FIRST_RETRY_DELAY_S` and doubles."""
+"""The maximum delay before polling again after no balancer has answered.
+
+The delay starts at `FIRST_RETRY_DELAY_S` and doubles.
+"""
 
 URGENT_WINDOW_S = 0.5
 URGENT_GAP_S = 0.05
-"""The interval between reports during the `URGENT_WINDOW_S` seconds after a failed call.
+"""The seconds between the quick reports to a balancer that follow a failed call.
+
+They are sent for `URGENT_WINDOW_S` seconds after the failure.
 
 So all clients avoid a failing member before each has found out by itself.
 """
 
 URGENT_REPORT_BURST = 10
 URGENT_REFILL_INTERVAL_S = 2.0
-"""The interval between urgent reports for a service that keeps failing, after `URGENT_REPORT_BURST` of them."""
+"""The seconds between quick failure reports once the initial burst of them is used up.
+
+It applies to a service that keeps failing. `URGENT_REPORT_BURST` is the size of the burst.
+"""
 
 POLL_FALLBACK_S = 60.0
-"""The seconds for which a balancer without `PollService` is not asked for it again."""
+"""The seconds before `PollService` is tried again at a balancer that does not support it."""
 
 LAST_REPORT_TIMEOUT_S = 0.2
-"""The timeout of the report with which a watch ends."""
+"""The timeout of the last report of call counts, which is sent when a watch is closed."""
 
 _NO_ANSWER_CODES = frozenset(
     {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED}
@@ -64,17 +77,17 @@ _NO_ANSWER_CODES = frozenset(
 
 
 class WatchState(Enum):
-    """Whether the members of a service are current."""
+    """The state of a service's watch, which says whether its member list is up to date."""
 
     IDLE = auto()
     STARTING = auto()
     CURRENT = auto()
     FAILING = auto()
-    """No balancer has answered the last request."""
+    """The state in which no balancer has answered the last request."""
 
 
 class ServiceWatches:
-    """The watches of one `Balancers`, and their connections. Thread-safe."""
+    """The service watches of one `Balancers` object, and their connections. Thread-safe."""
 
     def __init__(
         self,
@@ -85,7 +98,7 @@ class ServiceWatches:
         scope: str,
         rotation: BalancerRotation,
     ) -> None:
-        """Take the settings of the `Balancers`; nothing starts before a call."""
+        """Store the settings of the `Balancers`. No watch starts before the first call."""
         self.addresses = addresses
         self.timeout_s = timeout_s
         self.scope = scope
@@ -100,11 +113,14 @@ class ServiceWatches:
         return self._watches.get(service) or self._watches.setdefault(service, ServiceWatch(service, self))
 
     def list_timeout_failures(self) -> tuple[BalancerFailure, ...]:
-        """Return a timeout failure for each balancer, for a call whose deadline passed while it waited for them."""
+        """Return a timeout failure for each balancer, for a call that timed out waiting for them."""
         return tuple(BalancerFailure(address, TOO_SLOW) for address in self.addresses)
 
     def close(self) -> None:
-        """End all watches, and close their connections. In a forked child, they belong to the parent."""
+        """Stop all watches and close their connections.
+
+        In a forked child this does nothing, because they belong to the parent.
+        """
         if os.getpid() != self._pid:
             return
         self.closed_event.set()
@@ -116,7 +132,10 @@ class ServiceWatches:
 
 
 class ServiceWatch:
-    """The members of one service. Use `picker` only with `lock`."""
+    """Keeps the member list of one service up to date by long polling a balancer.
+
+    Use `picker` only while holding `lock`.
+    """
 
     def __init__(self, service: str, watches: ServiceWatches) -> None:
         """Create the watch in the idle state."""
@@ -126,7 +145,7 @@ class ServiceWatch:
         self.failures: tuple[BalancerFailure, ...] = ()
         """The failure of each balancer, while the watch is failing."""
         self.next_update = _make_update_future()
-        """A future that completes with the next answer of a balancer, or when all have failed."""
+        """A future that completes when a balancer next answers, or when all balancers have failed."""
         self._service = service
         self._watches = watches
         self._host_calls = HostCallTable(repr((watches.scope, service, sorted(watches.addresses))))
@@ -137,17 +156,17 @@ class ServiceWatch:
         self._wake_event = threading.Event()
         self._used_at = 0.0
         self._last_balancer: int | None = None
-        """The number of the balancer that has answered last."""
+        """The index of the balancer that answered most recently."""
         self._version = ""
         self._fallback_until = -math.inf
         self._failed_at = -math.inf
         self._urgent_allowed_at = math.inf
-        """The time from which the open request may be cancelled for an urgent report."""
+        """The earliest time at which the open poll may be cancelled to report a failed call at once."""
         self._urgent_debt_until = -math.inf
 
     @property
     def connectivity(self) -> grpc.ChannelConnectivity:
-        """The state in gRPC's terms: ready if a call would have a location."""
+        """The watch's state as a gRPC connectivity, which is READY if the service has a known member."""
         if self.state is WatchState.IDLE:
             return grpc.ChannelConnectivity.IDLE
         if self.state is WatchState.STARTING:
@@ -157,7 +176,7 @@ class ServiceWatch:
         )
 
     def keep_active(self, now: float) -> None:
-        """Record a use of the service, and start the thread that keeps its members current if it is idle."""
+        """Record a use of the service, and start the watch's thread if it is idle."""
         with self.lock:
             self._used_at = now
             if self.state is WatchState.IDLE and not self._watches.closed_event.is_set():
@@ -166,17 +185,23 @@ class ServiceWatch:
                 self.state = WatchState.STARTING
 
     def add_listener(self, listener: Callable[[], None]) -> None:
-        """Call a function on the watch's thread after each update. The watch keeps running while it has listeners."""
+        """Register a callback that runs on the watch's thread after each update.
+
+        The watch keeps running while it has listeners.
+        """
         with self.lock:
             self._listeners = (*self._listeners, listener)
 
     def remove_listener(self, listener: Callable[[], None]) -> None:
-        """Stop calling a function."""
+        """Remove a callback that was registered with `add_listener`."""
         with self.lock:
             self._listeners = tuple(each for each in self._listeners if each != listener)
 
     def end_call(self, member: MemberStats, *, has_failed: bool | None, speed_log: float | None, now: float) -> None:
-        """Count the end of a call; see `MemberPicker.end_call` and `MemberStats.record_speed`."""
+        """Record the outcome and latency of a call, and trigger a quick report after a failure.
+
+        See `MemberPicker.end_call` and `MemberStats.record_speed`.
+        """
         with self.lock:
             self._used_at = now
             self.picker.end_call(member, has_failed=has_failed, now=now)
@@ -190,7 +215,7 @@ class ServiceWatch:
                 self._wake_event.set()
 
     def interrupt(self) -> threading.Thread | None:
-        """Make the thread notice that the watches are closed, and return it."""
+        """Wake the watch's thread so that it notices the shutdown, and return that thread."""
         self._wake_event.set()
         return self._thread
 
@@ -230,7 +255,10 @@ class ServiceWatch:
         update.set_result(None)
 
     def _poll_any_balancer(self) -> bool:
-        """Ask the balancer that has answered last, or else the others; return whether one has answered."""
+        """Poll the balancers until one answers, and return whether one did.
+
+        The balancer that answered last is tried first.
+        """
         watches = self._watches
         for channel, _ in watches.connections.remove_unused(time.monotonic()):
             channel.close()
@@ -250,7 +278,7 @@ class ServiceWatch:
         return False
 
     def _ask_balancer(self, number: int, question: FailoverRequest) -> bool:
-        """Ask one balancer, and return False if it has failed."""
+        """Poll one balancer for the members, and return False if it has failed."""
         watches = self._watches
         timeout_s = question.start_attempt(time.monotonic())
         connection = watches.connections.acquire(watches.addresses[number])
@@ -308,7 +336,12 @@ class ServiceWatch:
     def _discover_members(
         self, stub: ServiceDiscoveryGrpcStub, timeout_s: float, on_answer: Callable[[], None]
     ) -> None:
-        """Get the members from a balancer without `PollService`. They are used only while it does not answer."""
+        """Get the members with `DiscoverServices` from a balancer that has no `PollService`.
+
+        These members are used only while the balancer does not answer.
+
+        These members are used only while the balancer does not answer.
+        """
         request = DiscoverServicesRequest(scope=self._watches.scope, service_name=self._service)
         answer = PollServiceResponse(has_own_ranking=True)
         for location in stub.DiscoverServices(request, timeout=timeout_s).service_locations:
@@ -329,7 +362,10 @@ class ServiceWatch:
         )
 
     def _send_last_report(self) -> None:
-        """Report the calls of a program that ends, which may be all that it has made."""
+        """Send the remaining call counts to a balancer when the watch is closed.
+
+        For a short program, those may be all of its calls.
+        """
         if self._last_balancer is None or not (request := self._make_request("")).calls:
             return
         connection = self._watches.connections.acquire(self._watches.addresses[self._last_balancer])
@@ -362,7 +398,10 @@ def _make_update_future() -> Future[None]:
 
 @lru_cache(maxsize=1024)
 def _is_this_host(host_name: str, _minute: int) -> bool:
-    """Return whether a name stands for this host, as found in that minute. It sends no packet to the host."""
+    """Return whether a host name refers to this machine, without sending it a packet.
+
+    The result is cached for the given minute.
+    """
     if host_name.startswith("unix:"):
         return True
     try:

@@ -1,4 +1,7 @@
-"""The target with which a plain gRPC channel finds a service by a balancer's xDS: the result of `find_xds`."""
+"""Builds the xDS target with which a plain gRPC channel finds a service through a balancer.
+
+It is the result of `find_xds`.
+"""
 
 from __future__ import annotations
 
@@ -11,23 +14,23 @@ from quaestor_actors.rpc.service_discovery_pb2 import FindXdsResponse
 
 
 class XdsTarget(NamedTuple):
-    """How gRPC finds a service by xDS."""
+    """The target name and channel options with which gRPC finds a service through xDS."""
 
     name: str
     options: tuple[tuple[str, Any], ...]
     """The options for the gRPC channel."""
     balancer: int
-    """The number of the balancer that offers the service.
+    """The index of the balancer that serves this xDS target.
 
     gRPC continues with what it knows when that balancer has ended, and looks for another one only when it needs
     something new.
     """
     losses: int
-    """The number of outages that the balancer had had when the target was found."""
+    """The balancer's number of outages at the time when the target was found."""
 
 
 def build_xds_target(address: str, answer: FindXdsResponse, *, balancer: int, losses: int) -> XdsTarget:
-    """Return the target of a service by the answer of the balancer at this address.
+    """Build the xDS target of a service from the `FindXds` response of the balancer at an address.
 
     gRPC's own way to name the servers is the environment. But it reads that once, for all channels of the process, and
     child processes inherit it: a client of two clusters, or one with a control plane of its own, would break. So this

@@ -1,4 +1,4 @@
-"""The SDK for services that form a group: they elect a leader, and know each other.
+"""The SDK with which services form a group, elect a leader and discover each other.
 
 It needs the standard library alone. `quaestor_actors.cluster.aio` has the same names for asyncio.
 """
@@ -60,7 +60,10 @@ def __getattr__(name: str) -> Any:
 
 
 def _import_defining_module(name: str) -> object:
-    """Import the module of a name when the name is used, so that each program loads only what it needs."""
+    """Import and return the module that defines a public name.
+
+    The import is lazy, so that each program loads only what it needs.
+    """
     # ruff: noqa: PLC0415
     match name:
         case "Cluster":

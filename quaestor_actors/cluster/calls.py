@@ -1,4 +1,4 @@
-"""A gRPC interceptor for servers: calls that only the leader may answer are forwarded to it. It needs grpcio.
+"""A gRPC server interceptor that forwards leader-only calls to the leader. It needs grpcio.
 
 `quaestor_actors.cluster.aio.calls` has the same for `grpc.aio`.
 """
@@ -17,9 +17,14 @@ from quaestor_actors.cluster.member import BaseCluster
 from quaestor_actors.util.tracing import add_trace_metadata, bypass_interceptors
 
 LEADER_KEY = "quaestor-leader"
-"""The trailer with the leader's address."""
+"""The key of the gRPC trailer that has the leader's address."""
 FORWARDED_KEY = "quaestor-forwarded"
-"""The metadata key of a call that a member has forwarded. It is not forwarded again, to prevent loops."""
+"""The metadata key which shows that a member has already forwarded a call.
+
+Such a call is not forwarded again, to prevent loops.
+
+Such a call is not forwarded again, to prevent loops.
+"""
 
 OPTIONS = (
     ("grpc.enable_http_proxy", 0),
@@ -33,7 +38,7 @@ OPTIONS = (
     ("grpc.max_reconnect_backoff_ms", 1000),
 )
 _CONNECTION_METADATA_KEYS = frozenset({"user-agent", "te", "content-type", "accept-encoding"})
-"""The metadata keys that gRPC itself sets for each connection, besides those with its prefix."""
+"""The metadata keys that gRPC sets itself on each connection, besides those that begin with `grpc-`."""
 _MAX_DEADLINE_S = 1e9
 """The remaining time above which a call counts as having no deadline."""
 
@@ -41,31 +46,31 @@ Metadata = tuple[tuple[str, Any], ...]
 
 
 class Route:
-    """Decides about each call: it is answered here, forwarded to an address, or refused."""
+    """Decides whether a gRPC call is handled here, forwarded to the leader, or refused."""
 
     def __init__(self, cluster: BaseCluster, methods: Sequence[str], address: str, *, is_forwarding: bool) -> None:
-        """Take the arguments of `LeaderOnlyCalls`."""
+        """Store the routing settings, which `LeaderOnlyCalls` describes."""
         self._cluster = cluster
         self._methods = PathPrefixes(methods)
         self._address = address
         self._is_forwarding = is_forwarding
 
     def is_for_leader(self, method: str) -> bool:
-        """Return whether this process must not answer the method now."""
+        """Return whether the method is leader-only and this process is not the leader."""
         return method in self._methods and not self._cluster.is_leader()
 
     def leader_address(self) -> str | None:
-        """Return the leader's address; None: no other process leads, or the leader has none."""
+        """Return the leader's address, or None if no other process leads or the leader has no address."""
         leader = find_other_leader(self._cluster)
         return None if leader is None else find_leader_address(leader, self._address)
 
     def target(self, metadata: Metadata) -> str | None:
-        """Return the address to which a call is forwarded; None: it is refused."""
+        """Return the address to which a call is forwarded, or None if the call is to be refused."""
         is_forwarded = any(key == FORWARDED_KEY for key, _ in metadata)
         return self.leader_address() if self._is_forwarding and not is_forwarded else None
 
     def refusal(self) -> tuple[str, Metadata]:
-        """Return the details and the trailers of a refusal."""
+        """Return the error text and the trailers with which a leader-only call is refused."""
         address = self.leader_address()
         if address is not None:
             return f"only the leader answers this; it is at {address}", ((LEADER_KEY, address),)
@@ -86,13 +91,13 @@ def forwarded(metadata: Metadata) -> Metadata:
 
 
 def time_left(context: Any) -> float | None:
-    """Return the time that a call has left; None: it has no deadline."""
+    """Return the seconds until a call's deadline, or None if it has no deadline."""
     found: float | None = context.time_remaining()
     return None if found is None or found > _MAX_DEADLINE_S else found
 
 
 class LeaderOnlyCalls(grpc.ServerInterceptor):
-    """Has the leader answer some methods, whichever member gets the call."""
+    """A gRPC server interceptor that forwards calls of chosen methods to the group's leader."""
 
     def __init__(
         self,
@@ -103,7 +108,7 @@ class LeaderOnlyCalls(grpc.ServerInterceptor):
         forward: bool = True,
         credentials: grpc.ChannelCredentials | None = None,
     ) -> None:
-        """Give it to the server as an interceptor.
+        """Create the interceptor, to be passed to a gRPC server.
 
         Args:
             cluster: the membership of this process.
@@ -120,7 +125,7 @@ class LeaderOnlyCalls(grpc.ServerInterceptor):
     def intercept_service(
         self, continuation: Callable[[Any], Any], handler_call_details: grpc.HandlerCallDetails
     ) -> Any:
-        """Return the handler of a call."""
+        """Return the handler for a call, which serves it here, forwards it to the leader, or refuses it."""
         handler = continuation(handler_call_details)
         if handler is None or not self._route.is_for_leader(handler_call_details.method):
             return handler
@@ -188,7 +193,7 @@ def _make_stream_forwarder(call: Any) -> Callable[[Any, grpc.ServicerContext], I
 
 
 def _start_leader_call(call: Callable[..., Any], request: Any, context: grpc.ServicerContext) -> Any:
-    """Call the leader. The call ends when the client's ends."""
+    """Start the forwarded call to the leader, and cancel it when the client's call ends."""
     is_over = threading.Event()
     requests = request if isinstance(request, bytes) else _relay_requests(request, is_over)
     metadata = add_trace_metadata(forwarded(tuple(context.invocation_metadata())))
@@ -204,7 +209,10 @@ def _start_leader_call(call: Callable[..., Any], request: Any, context: grpc.Ser
 
 
 def _relay_requests(requests: Iterator[bytes], is_over: threading.Event) -> Iterator[bytes]:
-    """Yield a client's requests. If the client is lost, wait for the call's end: its stream is incomplete."""
+    """Yield a client's streamed requests for the forwarded call.
+
+    If the client is lost, wait for the end of the call, because its stream is incomplete.
+    """
     try:
         yield from requests
     except grpc.RpcError:
@@ -212,7 +220,7 @@ def _relay_requests(requests: Iterator[bytes], is_over: threading.Event) -> Iter
 
 
 def _relay_status(leader_call: Any, context: grpc.ServicerContext) -> None:
-    """Wait for the end of the leader's call, and end the client's with the same status and trailers."""
+    """Wait for the forwarded call to end, and give the client's call the same status and trailers."""
     code = leader_call.code()
     context.set_trailing_metadata(leader_call.trailing_metadata() or ())
     if code is not grpc.StatusCode.OK:

@@ -121,7 +121,10 @@ class Cluster(BaseCluster):
             self._hook_thread.start()
 
     def events(self) -> Iterator[Event]:
-        """Return the current members and the leader as events, and then each change, until this process leaves."""
+        """Return an iterator over the group's events, which lasts until this process leaves.
+
+        The first events give the current members and the leader. Each change follows.
+        """
         return EventIterator(self._membership)
 
     def run_while_leading(self, work: Callable[[Term], object], *, exits: bool = True) -> None:
@@ -150,12 +153,12 @@ class Cluster(BaseCluster):
 
     @property
     def term(self) -> Term | None:
-        """The current term of this process; None: it does not lead."""
+        """This process's current term as leader, or None if it does not lead."""
         lead = self._membership.current_term
         return None if lead is None else Term(self._membership, lead)
 
     def read(self, key: str) -> str | None:
-        """Return a value that a leader has written with `term.write`; None: there is none.
+        """Return a value that a leader has written with `term.write`, or None if there is none.
 
         Raises:
             StoreUnavailableError: etcd does not answer.
@@ -163,7 +166,7 @@ class Cluster(BaseCluster):
         return self._membership.ask("read", {"key": validate_value_key(key)})["value"]["value"]
 
     def on_message(self, function: Handler) -> Handler:
-        """Have a function handle each message of another member, and return it, so that this is also a decorator.
+        """Register the function that handles messages from other members. This also works as a decorator.
 
         The function gets the message and its `Sender`, and returns the answer. It runs on threads of its own, on up to
         ten at once. If it raises an error, the sender gets a `MessageError`.
@@ -192,7 +195,10 @@ class Cluster(BaseCluster):
         return self._ask_and_wait(to, message, timeout_s)
 
     def ask_leader(self, message: Any, *, timeout_s: float = ANSWER_TIMEOUT_S) -> Any:
-        """Send the leader a message, and return its answer, like `ask`. If the leader is lost, the next one gets it."""
+        """Send the leader a message and return its answer, like `ask`.
+
+        If the leader is lost, the next leader gets the message.
+        """
         return self._ask_and_wait(None, message, timeout_s)
 
     def _ask_and_wait(self, to: str | None, message: Any, timeout_s: float) -> Any:
@@ -218,7 +224,7 @@ class Cluster(BaseCluster):
         return open_state(self._membership, name, unsafe=unsafe)
 
     def hand_over(self, to: str | None = None) -> None:
-        """Have the leader, whichever member it is, hand over, and wait until another one leads.
+        """Ask the current leader to step down, and wait until another member leads.
 
         If the leader's own work calls this, the next member leads after the end of the work, so this does not wait.
 
@@ -258,7 +264,7 @@ class Cluster(BaseCluster):
         on_leader_changed: Callable[[LeaderChanged], object] | None,
         on_stop: Callable[[], object] | None,
     ) -> None:
-        """Call the user's functions, on a thread of their own."""
+        """Call the user's start, leader-change and stop hooks. This runs on a thread of its own."""
         if on_start is not None:
             _call_hook_safely(on_start, self)
         for event in events:
@@ -269,7 +275,7 @@ class Cluster(BaseCluster):
 
 
 def _call_hook_safely(hook: Callable[..., object], *arguments: object) -> None:
-    """Call a function of the user. An error in it must not keep the others from being called."""
+    """Call a user's hook and log any exception, so that the other hooks are still called."""
     try:
         hook(*arguments)
     except Exception:  # noqa: BLE001 - of the user's code, and it is logged

@@ -1,4 +1,4 @@
-"""The control socket of the peers daemon: a Unix socket in its directory. Each message is a line of JSON.
+"""The client side of the peers daemon's control socket, a Unix socket with one JSON message a line.
 
 docs/peers-protocol.md has the messages. This module needs the standard library alone.
 """
@@ -33,21 +33,24 @@ __all__ = [
 ]
 
 MAX_LINE_BYTES = 4_000_000
-"""The longest line that either side accepts."""
+"""The maximum size of one message line on the control socket, in either direction."""
 
 SERVICE_VARIABLES = frozenset({"QUAESTOR_MEMBER", "NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"})
-"""The variables that would make a cluster or systemd take the daemon for a part of the starting service."""
+"""The environment variables that are removed when a service starts the peers daemon.
+
+They would make a cluster or systemd treat the daemon as a part of that service.
+"""
 
 MAX_READ_BYTES = 262_144
 SEND_TIMEOUT_S = 2.0
 
 _MAX_SOCKET_PATH_BYTES = 107
-"""The maximum length of a Unix socket's path, in bytes: unix(7)."""
+"""The maximum length of a Unix socket's path in bytes, according to unix(7)."""
 _CREDENTIALS = struct.Struct("3i")
 
 
 def encode_line(message: Mapping[str, object]) -> bytes:
-    """Return a message as a line."""
+    """Encode a message as one line of JSON."""
     return json.dumps(message, separators=(",", ":")).encode() + b"\n"
 
 
@@ -55,7 +58,10 @@ class DaemonConnection:
     """A connection between a process and the peers daemon."""
 
     def __init__(self, connected_socket: socket.socket, pid: int) -> None:
-        """Take the socket, which `close` closes, and the pid to which SIGTERM must go to stop the daemon."""
+        """Store the connected socket, and the pid that must get SIGTERM to stop the daemon.
+
+        `close` closes the socket.
+        """
         self.pid = pid
         self._socket = connected_socket
         self._socket.settimeout(SEND_TIMEOUT_S)
@@ -66,11 +72,11 @@ class DaemonConnection:
         return self._socket.fileno()
 
     def send(self, message: ServiceMessage) -> None:
-        """Send a message, as `send_line` does."""
+        """Encode a message and send it to the daemon with `send_line`."""
         self.send_line(encode_line(message))
 
     def send_line(self, line: bytes) -> None:
-        """Send a line; nothing happens if the daemon has closed the connection, which the next read finds.
+        """Send an encoded line to the daemon. If the daemon has closed the connection, do nothing.
 
         Raises:
             OSError: the daemon hangs, or the connection broke.
@@ -80,7 +86,7 @@ class DaemonConnection:
             self._socket.sendall(line)
 
     def read(self) -> bool:
-        """Read from a connection that is readable; return False if the daemon has closed it.
+        """Read the available bytes into the buffer, and return False if the daemon has closed the connection.
 
         Raises:
             OSError: the connection broke.
@@ -90,7 +96,7 @@ class DaemonConnection:
         return bool(part)
 
     def iter_messages(self) -> Iterator[DaemonMessage]:
-        """Yield the whole messages that were read.
+        """Yield the complete messages that are in the receive buffer.
 
         Raises:
             ValueError: the daemon has sent anything else.
@@ -104,7 +110,7 @@ class DaemonConnection:
             yield cast("DaemonMessage", message)
 
     def receive(self, timeout_s: float) -> DaemonMessage | None:
-        """Wait for the next message; None: the daemon has closed the connection.
+        """Wait for the next message and return it, or None if the daemon has closed the connection.
 
         Raises:
             TimeoutError: there was none within the time.
@@ -151,7 +157,7 @@ def connect(directory: str) -> DaemonConnection:
 
 
 def ask_daemon(directory: str, question: ServiceMessage, *, timeout_s: float = 5.0) -> DaemonMessage | None:
-    """Ask the daemon in a directory one question, and return its answer; None: no daemon runs there.
+    """Send one request to the peers daemon in a directory, and return its answer or None if none runs.
 
     Raises:
         TimeoutError: it did not answer in time.
@@ -171,17 +177,23 @@ def ask_daemon(directory: str, question: ServiceMessage, *, timeout_s: float = 5
 
 
 def read_peer_credentials(connected_socket: socket.socket) -> tuple[int, int, int]:
-    """Return pid, uid and gid of the process at the other end, as they were when it connected or began to listen."""
+    """Return the pid, uid and gid of the process at the other end of a Unix socket.
+
+    They are the values from when that process connected or began to listen.
+    """
     found = connected_socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
     pid, uid, gid = _CREDENTIALS.unpack(found)
     return pid, uid, gid
 
 
 class open_short_address:  # noqa: N801 - a context manager that reads like a function
-    """Gives an address for a Unix socket. If its path is too long, the address has a descriptor of its directory."""
+    """A context manager that gives a Unix socket's address, even if its path is too long.
+
+    For a long path, the address goes through a descriptor of the socket's directory.
+    """
 
     def __init__(self, directory: str, name: str) -> None:
-        """Take the directory and the name of the socket."""
+        """Store the directory and the name of the socket."""
         self._directory = directory
         self._name = name
         self._descriptor: int | None = None

@@ -15,15 +15,15 @@ from quaestor_actors.cluster.errors import JoinError
 RETRY_INTERVAL_S = 0.3
 """The minimum time between two attempts to start the daemon."""
 LOCK_TIMEOUT_S = 10.0
-"""How long a member waits for another one that is about to start the daemon."""
+"""The seconds that a member waits for the start lock while another member starts the daemon."""
 LOCK_NAME = "starting"
 
 
 class DaemonStarter:
-    """Starts the daemon in a directory. When hundreds of members have lost it, one of them starts the next."""
+    """Starts the peers daemon, with a lock so that only one of many waiting members does it."""
 
     def __init__(self, directory: str, *, needs_etcd: bool) -> None:
-        """Prepare the start, which only `poll` attempts.
+        """Prepare to start the daemon. Only `poll` attempts the start.
 
         Args:
             directory: the daemon's directory.
@@ -37,7 +37,7 @@ class DaemonStarter:
         self._lock_deadline = time.monotonic() + LOCK_TIMEOUT_S
 
     def poll(self) -> None:
-        """Start the daemon if it is time, and check how the start went. Call this until a connection succeeds.
+        """Start the daemon when an attempt is due, and check the result. Call this until connected.
 
         Raises:
             JoinError: the daemon cannot start.
@@ -51,7 +51,10 @@ class DaemonStarter:
             self._next_attempt_at = time.monotonic() + RETRY_INTERVAL_S
 
     def close(self) -> None:
-        """Clean up, because there is a daemon now. The process that was to start it may take its time to exit."""
+        """Release the start lock, and reap the starting process in the background.
+
+        Call this once a daemon runs. The process that was to start it may be slow to exit.
+        """
         if self._process is not None:
             # Until then, the service has a child of ours. Waiting for it here could take longer than a term lasts.
             threading.Thread(target=self._process.communicate, name="start of the peers daemon", daemon=True).start()
@@ -103,7 +106,10 @@ class DaemonStarter:
 
 
 def _find_python() -> str:
-    """Return the interpreter. In servers that embed Python, such as uWSGI, `sys.executable` is the server."""
+    """Return the path of the Python interpreter.
+
+    In servers that embed Python, such as uWSGI, `sys.executable` is the server.
+    """
     if os.path.basename(sys.executable or "").startswith("python"):
         return sys.executable
     return f"{sys.exec_prefix}/bin/python3"

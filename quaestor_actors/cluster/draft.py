@@ -1,4 +1,4 @@
-"""The changes that a function of `transact` makes to a shared state, before they are written."""
+"""Buffers the changes that a `transact` function makes to a shared state until they are written."""
 
 from __future__ import annotations
 
@@ -13,24 +13,24 @@ _ALL_KEYS_ERROR = "a function of `transact` can use only keys that it names: ask
 
 
 class Draft(MutableMapping[str, Any]):
-    """A shared state as a function of `transact` sees it: as it was at one moment, with the function's own changes.
+    """The mapping that a `transact` function gets, a snapshot of a shared state plus its own changes.
 
     What the function changes inside a value is written, too. It can use any key, but not ask for all.
     """
 
     def __init__(self, entries: Mapping[str, tuple[str, int]]) -> None:
-        """Take the texts of all values, with their revisions."""
+        """Store the snapshot, which has the JSON text and the revision of each value."""
         self._entries = entries
         self._values: dict[str, Any] = {}
-        """The values that the function has read or changed, by key."""
+        """The values that the transaction function has read or changed, by key."""
         self._assigned_keys: set[str] = set()
         self.texts: Mapping[str, str | None] = {}
-        """The values to write, as JSON by key; None: delete the key."""
+        """The JSON text to write for each changed key, or None for a key to delete."""
         self.result: Any = None
         self.error: Exception | None = None
 
     def __getitem__(self, key: str) -> Any:
-        """Return a value."""
+        """Return the decoded value of a key, and record that the transaction has used the key."""
         if key not in self._values:
             self._values[key] = decode_value(self._entries[key][0], key) if key in self._entries else _MISSING
         if (value := self._values[key]) is _MISSING:
@@ -50,16 +50,16 @@ class Draft(MutableMapping[str, Any]):
         self._assigned_keys.discard(key)
 
     def __iter__(self) -> Iterator[str]:
-        """Refuse to name all keys, because others may appear before the changes are written."""
+        """Raise TypeError, because other keys may appear before the changes are written."""
         raise TypeError(_ALL_KEYS_ERROR)
 
     def __len__(self) -> int:
-        """Refuse to count all keys."""
+        """Raise TypeError, because a transaction cannot count all keys."""
         raise TypeError(_ALL_KEYS_ERROR)
 
     @classmethod
     def from_function(cls, function: Callable[[Draft], Any], entries: Mapping[str, tuple[str, int]]) -> Draft:
-        """Return the changes of a function, and its result, or the error that it has raised."""
+        """Run a transaction function, and return a draft with its changes and its result or exception."""
         draft = cls(entries)
         try:
             draft.result = function(draft)
@@ -70,11 +70,11 @@ class Draft(MutableMapping[str, Any]):
 
     @property
     def revisions(self) -> dict[str, int]:
-        """The revision of each key that the function has used; 0: there was no such key."""
+        """The revision of each key that the transaction has used, or 0 for a key that did not exist."""
         return {key: self._entries[key][1] if key in self._entries else 0 for key in self._values}
 
     def _encode_changes(self) -> dict[str, str | None]:
-        """Return what is to be written, as JSON; None: delete the key.
+        """Return the JSON text to write for each changed key, or None for a key to delete.
 
         Raises:
             TypeError: a value is no JSON.

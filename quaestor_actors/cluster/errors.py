@@ -16,11 +16,11 @@ class IdentifierTakenError(JoinError):
 
 
 class NotLeaderError(ClusterError):
-    """The term is over, so nothing was written."""
+    """A write was refused because this member's term as leader is over."""
 
 
 class StoreUnavailableError(ClusterError):
-    """etcd did not answer, or has no quorum. A write may have taken effect or not."""
+    """etcd did not answer, or has no quorum. A write may or may not have taken effect."""
 
 
 class ValueChangedError(ClusterError):
@@ -28,11 +28,14 @@ class ValueChangedError(ClusterError):
 
 
 class ChangesLostError(ClusterError):
-    """The changes since a revision are not kept any more."""
+    """The changes of a shared state since the requested revision are no longer stored."""
 
 
 class MessageError(ClusterError):
-    """A message has no answer, because its receiver has failed, or there is none; the text says why."""
+    """A message got no answer because its receiver has failed or does not exist.
+
+    The text says why.
+    """
 
 
 class NoAnswerError(MessageError):
@@ -40,4 +43,4 @@ class NoAnswerError(MessageError):
 
 
 class HandOverError(ClusterError):
-    """The leader has not handed over; the message says why."""
+    """The leader did not step down when asked to. The message says why."""

@@ -9,7 +9,10 @@ from quaestor_actors.cluster.peer import Event
 
 
 class PendingEvents:
-    """Collects events for as long as it exists: first the current state, then each change."""
+    """A queue of a group's events, which begins with the current state and then gets each change.
+
+    It collects events for as long as it exists.
+    """
 
     def __init__(self, membership: GroupMembership) -> None:
         """Subscribe to the events of a membership."""
@@ -26,12 +29,12 @@ class PendingEvents:
         return bool(self._queue) and not self._membership.is_forked
 
     def _pop_event(self) -> Event | None:
-        """Return the next event; None: there will be no more."""
+        """Remove and return the next event, or return None if there will be no more."""
         return self._queue.popleft() if self._queue[0] is not None else None
 
 
 class EventIterator(PendingEvents):
-    """The events for a program without asyncio."""
+    """A blocking iterator over a group's events, for programs without asyncio."""
 
     def __iter__(self) -> EventIterator:
         return self

@@ -1,4 +1,4 @@
-"""Messages from other members. The program handles each of them once, however often it arrives.
+"""Receives messages from other members, and has the program handle each one only once.
 
 A message arrives again if its connection broke before the answer was back. It then has the same key.
 """
@@ -25,13 +25,19 @@ if TYPE_CHECKING:
 MAX_BUSY_THREADS = 10
 """The maximum number of messages that are handled at once. The others wait."""
 MAX_TOTAL_THREADS = 200
-"""The maximum number of threads, including those that wait for the answers of other members."""
+"""The maximum number of handler threads, including those that wait for another member's answer."""
 KEY_RETENTION_S = 5.0
-"""The seconds for which a message's key is remembered after its deadline. Hosts' clocks differ a little."""
+"""The seconds for which a message's key is remembered after its deadline, to detect duplicates.
+
+The clocks of hosts differ a little.
+"""
 MAX_CACHED_ANSWER_BYTES = 16_000_000
-"""The size limit for the answers that are cached in case a question arrives again."""
+"""The size limit for the answers that are cached in case a request arrives again."""
 MAX_UNHANDLED_BYTES = 64_000_000
-"""The size limit for the messages that wait for the program. Further messages fail."""
+"""The maximum total size of the messages that wait for the program's handler.
+
+Further messages fail.
+"""
 
 Handler = Callable[[Any, Sender], object]
 """A function that gets a message and its sender, and returns the answer."""
@@ -58,9 +64,9 @@ class Inbox:
         self._begun_at = read_boot_clock()
         self._lock = Lock()
         self._answers_by_key: dict[str, MemberAnswer | None] = {}
-        """The answer to each question, by its key; None while the program handles the question."""
+        """The cached answer to each request by its key, or None while the program handles the request."""
         self._key_expiries: list[tuple[float, str]] = []
-        """A heap of the times at which the keys are forgotten."""
+        """A heap of the message keys with the times at which they expire."""
         self._cached_answer_sizes: dict[str, int] = {}
         """The sizes of the cached answers by key, the oldest first."""
         self._cached_bytes = 0
@@ -68,11 +74,14 @@ class Inbox:
         self._is_full = False
 
     def start_receiving(self) -> None:
-        """Start receiving messages, first those that have arrived already."""
+        """Start receiving messages, beginning with those that have already arrived."""
         self._membership.set_message_handler(self._receive)
 
     def _receive(self, envelope: MessageFields) -> None:
-        """Take a message, on the membership's thread."""
+        """Dispatch a new message to the program, or answer a duplicate from the cache.
+
+        This runs on the membership's thread.
+        """
         key, now = envelope["key"], read_boot_clock()
         with self._lock:
             self._forget_expired_keys(now)
@@ -90,7 +99,10 @@ class Inbox:
             self._dispatch(envelope)
 
     def _try_reserve_memory(self, envelope: MessageFields) -> bool:
-        """Reserve memory for a message, and return whether that worked. Otherwise its sender gets a failure."""
+        """Count a message against the queue's size limit, and return whether it fits.
+
+        If it does not fit, its sender gets a failure.
+        """
         with self._lock:
             was_full, self._is_full = self._is_full, self._unhandled_bytes > MAX_UNHANDLED_BYTES
             if not self._is_full:
@@ -103,7 +115,7 @@ class Inbox:
         return not self._is_full
 
     def _was_for_predecessor(self, envelope: MessageFields) -> bool:
-        """Return whether an earlier member of the same name may have handled a message."""
+        """Return whether an earlier member with the same identifier may have handled a message."""
         asked_at = envelope["until"] - envelope["timeout_s"]
         return envelope["is_repeat"] and not envelope["to_leader"] and asked_at < self._begun_at
 
@@ -114,7 +126,10 @@ class Inbox:
             self._cached_bytes -= self._cached_answer_sizes.pop(key, 0)
 
     def accept_for_handling(self, envelope: MessageFields) -> Sender | None:
-        """Return the sender of a message to handle; None: it has expired, or is for the leader and this is none."""
+        """Return the sender of a message, or None if the message must not be handled.
+
+        That is so if it has expired, or if it is for the leader and this process does not lead.
+        """
         if read_boot_clock() >= envelope["until"]:
             self._release_memory(envelope)
             return None
@@ -130,7 +145,7 @@ class Inbox:
         return Sender(peer, message_id=key or "", is_repeat=envelope["is_repeat"])
 
     def finish(self, envelope: MessageFields, answer: object) -> None:
-        """Send the program's answer, or its error."""
+        """Send the handler's answer or exception back to the sender of a message."""
         try:
             if isinstance(answer, BaseException):
                 raise answer  # noqa: TRY301 - like an answer that is no JSON
@@ -147,7 +162,7 @@ class Inbox:
             self._unhandled_bytes -= _estimate_size(envelope)
 
     def _cache_and_post_answer(self, envelope: MessageFields, answer: MemberAnswer) -> None:
-        """Answer a message, unless it needs no answer."""
+        """Cache and send the answer to a message, unless the message needs no answer."""
         if (key := envelope["key"]) is None:
             return
         size = sum(len(str(text)) for text in answer.values())
@@ -167,12 +182,12 @@ class Inbox:
 
 
 def _estimate_size(envelope: MessageFields) -> int:
-    """Return about how much memory a message takes."""
+    """Return an estimate of the bytes of memory that a message takes."""
     return 1000 + len(envelope.get("body") or envelope.get("bytes") or "")
 
 
 class HandlerPool:
-    """Threads that handle messages, so that one message need not wait for another."""
+    """A pool of threads that run the program's message handler concurrently."""
 
     def __init__(self, membership: GroupMembership, handler: Handler) -> None:
         """Create the inbox and start receiving. Threads start on demand."""
@@ -183,7 +198,7 @@ class HandlerPool:
         self._lock = Lock()
         self._thread_ids: set[int] = set()
         self._busy_threads = 0
-        """The number of threads that are not waiting for another member's answer."""
+        """The number of handler threads that are not waiting for another member's answer."""
         self._inbox = Inbox(membership, self._enqueue)
         self._inbox.start_receiving()
 
@@ -193,7 +208,7 @@ class HandlerPool:
             self._start_thread()
 
     def _start_thread(self) -> None:
-        """Start a thread, unless a limit is reached."""
+        """Start another handler thread, unless a thread limit is reached."""
         with self._lock:
             if self._busy_threads < MAX_BUSY_THREADS and len(self._thread_ids) < MAX_TOTAL_THREADS:
                 # If the process may have no further thread, the message waits for the others.
@@ -232,7 +247,10 @@ class HandlerPool:
             del envelope
 
     def _retire_if_surplus(self) -> bool:
-        """Retire the calling thread if too many are busy now that others have their answers; return whether so."""
+        """Remove the calling thread from the pool if too many are busy, and return whether it was removed.
+
+        The limit can be exceeded when threads that waited for other members get their answers.
+        """
         with self._lock:
             if self._busy_threads <= MAX_BUSY_THREADS:
                 return False

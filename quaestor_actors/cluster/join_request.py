@@ -12,21 +12,27 @@ if TYPE_CHECKING:
     from quaestor_actors.util.json_types import JsonObject
 
 ETCD_VARIABLE = "QUAESTOR_ETCD"
-"""The endpoints of etcd, separated by commas, for services that name none."""
+"""The environment variable with etcd's comma-separated endpoints, for services that name no etcd."""
 _MEMBER_VARIABLE = "QUAESTOR_MEMBER"
 
 MAX_METADATA_BYTES = 65_536
-"""The peers daemon accepts no more, because every host keeps the metadata of all members in memory."""
+"""The maximum size of a member's metadata that the peers daemon accepts.
+
+Every host keeps the metadata of all members in memory.
+"""
 
 Service = int | str | Mapping[str, Any]
-"""The address of a service: its port, `host:port`, or a mapping with `port`, and possibly `host`, `tls` and `scope`."""
+"""The address of a service, given as a port, as `host:port`, or as a mapping.
+
+The mapping has `port`, and optionally `host`, `tls` and `scope`.
+"""
 
 
 class Etcd(NamedTuple):
-    """An etcd, and how to connect to it. All files are PEM files."""
+    """The endpoints of an etcd and the credentials to connect to it. All files are PEM files."""
 
     endpoints: Sequence[str]
-    """`host:port` of each of its members."""
+    """The `host:port` of each etcd member."""
     ca: str | None = None
     """The certificate file of the CA that signs etcd's certificates."""
     cert: str | None = None
@@ -80,7 +86,7 @@ def build_join_request(  # noqa: PLR0913 - the arguments of `Cluster`
 
 
 def to_json_object(name: str, value: Mapping[str, object]) -> JsonObject:
-    """Return a copy of an argument as JSON has it.
+    """Return a copy of a mapping argument that was converted to JSON and back.
 
     Raises:
         TypeError: it is no JSON object.
@@ -102,7 +108,7 @@ def to_json_object(name: str, value: Mapping[str, object]) -> JsonObject:
 
 
 def _encode_service(name: str, address: Service) -> ServedFields | JsonObject:
-    """Return the entry of the message `join` for a service and its address."""
+    """Return the entry for one service and its address in the `serves` list of a `join` message."""
     if isinstance(address, int):
         return {"service": name, "port": address}
     if isinstance(address, Mapping):

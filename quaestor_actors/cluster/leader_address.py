@@ -11,14 +11,17 @@ from quaestor_actors.cluster.peer import Peer
 _PARAMETER = re.compile(r"[{<]|^:")
 """The pattern of a path parameter: `{id}` of FastAPI, `<int:id>` of Flask and Django, and `:id`."""
 _CATCH_ALL_PARAMETER = re.compile(r"<path:|:path[}>]|\*")
-"""A parameter that may contain slashes."""
+"""The pattern of a path parameter that may contain slashes."""
 
 
 class PathPrefixes:
     """A set of paths, each of which also matches all paths below it."""
 
     def __init__(self, paths: Sequence[str] | str) -> None:
-        """Take the paths, with or without a slash at either end; a single string is one path."""
+        """Compile the path prefixes, which may have a slash at either end.
+
+        A single string counts as one path.
+        """
         given = (paths,) if isinstance(paths, str) else paths
         self._patterns = tuple(_compile_prefix(f"/{path.strip('/')}".rstrip("/")) for path in given)
 
@@ -27,7 +30,10 @@ class PathPrefixes:
 
 
 def _compile_prefix(root: str) -> re.Pattern[str]:
-    """Return the pattern of a path and all below it. A segment with a parameter stands for any segment."""
+    """Return a regular expression that matches a path and all paths below it.
+
+    A segment with a parameter matches any segment.
+    """
     pattern = ""
     for segment in root.split("/")[1:]:
         if _CATCH_ALL_PARAMETER.search(segment):
@@ -37,13 +43,16 @@ def _compile_prefix(root: str) -> re.Pattern[str]:
 
 
 def find_other_leader(cluster: BaseCluster) -> Peer | None:
-    """Return the leader; None: there is none, or it is this process, which does not answer: its term is ending."""
+    """Return the leader if it is another process, and otherwise None.
+
+    This process can still be named as the leader while its term is ending, and then does not answer.
+    """
     leader = cluster.get_leader_info()
     return None if leader is None or leader.identifier == cluster.identifier else leader
 
 
 def find_leader_address(leader: Peer, key: str) -> str | None:
-    """Return the address in a leader's metadata; None: there is no valid address.
+    """Return the address under a key of the leader's metadata, or None if there is no valid one.
 
     A port alone stands for that port on the leader's host.
     """

@@ -9,7 +9,10 @@ if TYPE_CHECKING:
 
 
 def get_logger() -> logging.Logger:
-    """Return the logger. Most members never need it, and its module takes a fifth of the SDK's time to load."""
+    """Return the SDK's logger, importing `logging` only now.
+
+    Most members never need it, and that module takes a fifth of the SDK's time to load.
+    """
     import logging  # noqa: PLC0415
 
     return logging.getLogger("quaestor_actors.cluster")

@@ -1,4 +1,4 @@
-"""What a member knows without waiting: the same for programs with and without asyncio."""
+"""The non-blocking methods of a group member, shared by the synchronous and the asyncio API."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 ANSWER_TIMEOUT_S = 10.0
 ANSWER_GRACE_S = 1.0
-"""The extra seconds to wait after a question's timeout, so that the daemon can report why it failed."""
+"""The extra seconds to wait after a request's timeout, so that the daemon can report why it failed."""
 
 
 class Stats(NamedTuple):
@@ -33,18 +33,18 @@ class Stats(NamedTuple):
     leader_changes: int
     """The number of leader changes that this process has seen."""
     is_etcd_lost: bool
-    """Whether etcd, or the peers daemon, does not answer."""
+    """Whether etcd or the peers daemon is unreachable."""
 
 
 class BaseCluster:
-    """The part of `Cluster` that never waits."""
+    """The base class with the non-blocking methods of `Cluster`."""
 
     def __init__(self, group: str, membership: GroupMembership) -> None:
-        """Take the membership of this process."""
+        """Store the group's name and this process's membership in it."""
         self.group = group
         self._membership = membership
         self._key_prefix = os.urandom(6).hex()
-        """The prefix of the keys of all questions that this member asks."""
+        """The random prefix of the keys that identify this member's requests."""
         self._question_numbers = count(1)
 
     @property
@@ -54,15 +54,18 @@ class BaseCluster:
 
     @property
     def trouble(self) -> str:
-        """The reason why etcd or the peers daemon does not answer; empty: it does."""
+        """The reason why etcd or the peers daemon does not answer, or "" if both do."""
         return self._membership.last_error
 
     def is_leader(self) -> bool:
-        """Return whether this process leads, at this moment. Ask each time, and do not keep the answer."""
+        """Return whether this process is the leader right now. Do not cache the result."""
         return self._membership.current_term is not None
 
     def get_leader_info(self) -> Peer | None:
-        """Return the leader, which may be this process; None: no member leads, or this host has lost etcd."""
+        """Return the leader, which may be this process.
+
+        Return None if no member leads, or if this host has lost its connection to etcd.
+        """
         return self._membership.get_leader()
 
     def members(self) -> tuple[Peer, ...]:
@@ -77,7 +80,7 @@ class BaseCluster:
         )
 
     def update(self, *, metadata: Mapping[str, Any] | None = None, standby: bool | None = None) -> None:
-        """Replace the metadata of this member, or change whether it may lead. The others know it a moment later.
+        """Replace this member's metadata, or change whether it may lead. Other members learn it shortly.
 
         Raises:
             ClusterError: this process is no member.
@@ -90,7 +93,7 @@ class BaseCluster:
         self._membership.update_join_request(fields)
 
     def tell(self, to: str, message: Any) -> None:
-        """Send a member a message without waiting for anything. It arrives once, or never.
+        """Send a member a one-way message, which arrives at most once.
 
         Args:
             to: the identifier of the member.
@@ -118,7 +121,7 @@ class BaseCluster:
         self._membership.post({"tell": _build_tell_fields(to, message)})
 
     def _build_question(self, to: str | None, message: object, timeout_s: float) -> AskFields:
-        """Return the request that asks a member, or the leader."""
+        """Return the fields of an `ask` message to a member, or to the leader if `to` is None."""
         return {
             "key": f"{self._key_prefix}-{next(self._question_numbers)}",
             "timeout_s": timeout_s,
@@ -127,7 +130,7 @@ class BaseCluster:
         }
 
     def stats(self) -> Stats:
-        """Return figures about this member, for the program's own metrics."""
+        """Return statistics about this member, for the program's own metrics."""
         return Stats(
             members=len(self._membership.view.peers),
             leads=self.is_leader(),

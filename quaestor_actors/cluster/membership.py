@@ -1,4 +1,6 @@
-"""One process's membership in one group: a thread that talks to the peers daemon, and its view of the group.
+"""One process's membership in a group, kept up by a thread that talks to the peers daemon.
+
+The thread also maintains the process's view of the group.
 
 The thread runs no user code, and no other thread sends anything, so user code cannot delay the heartbeats. It starts
 the daemon if none runs, and joins again whenever the connection breaks.
@@ -49,38 +51,50 @@ if TYPE_CHECKING:
 START_TIMEOUT_S = 20.0
 FIRST_POLL_INTERVAL_S = 0.01
 MAX_POLL_INTERVAL_S = 0.1
-"""The longest interval between polls for the daemon. Hundreds of members may wait for it on one CPU."""
+"""The longest delay in seconds between two attempts to connect to the peers daemon.
+
+Hundreds of members may wait for it on one CPU.
+"""
 REJOIN_DELAY_S = 1.0
-"""The delay before the member joins again after a refusal, or after a connection on which it never joined."""
+"""The seconds before a member tries to join again after a failed attempt.
+
+An attempt has failed after a refusal, or after a connection on which the member never joined.
+"""
 LEAVE_ANSWER_TIMEOUT_S = 2.0
-"""How long a member that leaves waits for the daemon's answer."""
+"""The seconds that a leaving member waits for the daemon's confirmation."""
 MAX_WAIT_SLICE_S = 1.0
-"""The longest single wait. Python may miss a signal that comes just before a wait, and handle it only after."""
+"""The maximum seconds of one blocking wait, so that signals are handled in time.
+
+Python may miss a signal that comes just before a wait, and handle it only afterwards.
+"""
 
 ANSWER_MESSAGES = frozenset({"answered", "handed", "message", "value", "written"})
-"""Messages that change nothing for which `wait_until` waits: each of them wakes its own thread or task."""
+"""The names of the daemon's messages that wake only their own thread or task, not all waiters.
+
+They change nothing for which `wait_until` waits.
+"""
 
 Listener = Callable[[Event | None], object]
-"""A function that gets each event, and None at the end. It must not block."""
+"""A callback that gets each group event, and None when the membership ends. It must not block."""
 
 MAX_EARLY_MESSAGES = 1000
 """The maximum number of messages that are kept until the program sets a handler."""
 MAX_SEND_SLICE_S = 0.05
-"""The seconds of sending after which the thread reads its input, however much is left to send."""
+"""The maximum seconds that the connection thread sends before it reads its input again."""
 
 
 class GroupMembership:
     """This process's membership in a group. All methods may be called from any thread, and from signal handlers."""
 
     def __init__(self, join_request: JoinFields, *, directory: str) -> None:
-        """Begin to join.
+        """Start the thread that joins the group.
 
         Args:
             join_request: the fields of `join`: docs/peers-protocol.md.
             directory: the directory of the peers daemon.
         """
         self._join_request = {name: value for name, value in join_request.items() if value is not None}
-        """The fields of the next `join`, with all changes since the first one."""
+        """The fields for the next `join` message, including all changes made since the first join."""
         self._directory = directory
         self._pid = os.getpid()
         self._lease_s = float(join_request.get("lease_s", 5.0))
@@ -90,13 +104,19 @@ class GroupMembership:
         self.leader_changes = 0
         self._peers: dict[str, Peer] = {}
         self._leader = ""
-        """The identifier of the leader, as the daemon says; empty: no member leads."""
+        """The identifier of the leader as reported by the daemon, or "" if no member leads."""
         self._view_valid_until = 0.0
-        """The time until which the view of the group is certain."""
+        """The time until which the view of the group is known to be valid."""
         self._awaits_term = False
-        """Whether the daemon is about to say if this process leads. Until then, the view stays as it was."""
+        """Whether a message from the daemon about this process's term is expected next.
+
+        Until it arrives, the view stays as it was.
+        """
         self._delayed_messages: list[tuple[str, DaemonMessage]] = []
-        """The messages about a new term, held until the state copies are read again: those may miss a restore."""
+        """The messages about a new term that are held back until the shared states have been reloaded.
+
+        The local copies of those states may predate a restore.
+        """
         self._has_unpublished_updates = False
         """Whether the daemon has sent an update that is not in the view yet."""
         self._leave_reasons: dict[str, str] = {}
@@ -113,18 +133,18 @@ class GroupMembership:
         self._last_received_at = self._next_heartbeat_at = self._next_poll_at = 0.0
         self.outbox = MemberOutbox()
         self._unsent_changes: ChangeFields = {}
-        """The changes to the join request that have not been sent to the daemon yet."""
+        """The changes to this member's metadata or standby flag that the daemon has not been sent yet."""
         # Both change without the lock: a finalizer must not wait for it, because this thread may have ended with it.
         self._listeners: dict[int, Listener] = {}
         self._wakers: dict[int, Callable[[], None]] = {}
         self._connection: DaemonConnection | None = None
         self._wakeup_fd = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
-        """The eventfd that wakes the thread; -1: the thread has ended."""
+        """The eventfd that wakes the connection thread, or -1 after that thread has ended."""
         self.lock = threading.RLock()
         """The lock under which all state of the membership changes."""
         self._change_condition = threading.Condition(self.lock)
         self._early_messages: deque[MessageFields] = deque(maxlen=MAX_EARLY_MESSAGES)
-        """Messages that came before the program had a function for them."""
+        """The messages that arrived before the program set a message handler."""
         self._message_handler: Callable[[MessageFields], object] = self._early_messages.append
         self._terms = TermTracker(
             join_request["group"], margin_s=max(0.5, self._lease_s / 10), confirm=self._confirm_stop
@@ -136,12 +156,12 @@ class GroupMembership:
 
     @property
     def current_term(self) -> TermState | None:
-        """The current term of this process; None: it does not lead."""
+        """This process's current term as leader, or None if it does not lead."""
         term = self._terms.current_term
         return None if term is None or self.is_over else term
 
     def get_leader(self) -> Peer | None:
-        """Return the leader; None: no member leads, or this host has lost its connection to etcd."""
+        """Return the leader, or None if no member leads or this host has lost its connection to etcd."""
         leader = self.view.leader
         if leader is None or read_boot_clock() >= self._view_valid_until:
             return None
@@ -154,22 +174,22 @@ class GroupMembership:
 
     @property
     def last_error(self) -> str:
-        """The reason why etcd or the daemon does not answer; empty: it does."""
+        """The reason why etcd or the peers daemon does not answer, or "" if both do."""
         return self._daemon_error or self._etcd_error
 
     @property
     def has_joined(self) -> bool:
-        """Whether the member has been in the group."""
+        """Whether the member has joined the group at least once."""
         return self._has_joined
 
     @property
     def is_over(self) -> bool:
-        """Whether the member has left, or this process is a child of the one that joined."""
+        """Whether the member has left the group, or this process is a forked child of the member."""
         return self._is_over or self.is_forked
 
     @property
     def is_forked(self) -> bool:
-        """Whether this process is a child of the one that joined."""
+        """Whether this process is a forked child of the process that joined."""
         return os.getpid() != self._pid
 
     @property
@@ -190,7 +210,7 @@ class GroupMembership:
             )
 
     def check_condition(self, condition: Callable[[], bool]) -> bool:
-        """Return whether a condition holds.
+        """Return whether a wait condition holds, and raise an error if it never will.
 
         Raises:
             ClusterError: it does not, and never will: the member cannot join, or has left.
@@ -205,7 +225,7 @@ class GroupMembership:
 
     @property
     def end_reason(self) -> str:
-        """The reason why this process is no member any more; empty: it is one, or joins."""
+        """The reason why this process is no longer a member, or "" if it is a member or is joining."""
         if self.is_forked:
             return "this process was forked from a member, and is none itself: make a Cluster of its own in it"
         return "this process has left the group" if self._is_over else ""
@@ -222,7 +242,7 @@ class GroupMembership:
     # Waiting
 
     def wait_until(self, condition: Callable[[], bool], timeout_s: float | None) -> bool:
-        """Wait for a condition, which is checked after each change; return whether it holds.
+        """Wait until a condition holds or the timeout passes, and return whether the condition holds.
 
         Raises:
             ClusterError: the member cannot join, or has left.
@@ -238,7 +258,10 @@ class GroupMembership:
 
     @contextmanager
     def register_waker(self, waker: Callable[[], None]) -> Iterator[None]:
-        """Call a function after each change, on any thread, while the block runs. It must not block."""
+        """Register a callback for each change of the membership while the `with` block runs.
+
+        The callback may be called on any thread, and must not block.
+        """
         self._wakers[id(waker)] = waker
         try:
             yield
@@ -246,13 +269,13 @@ class GroupMembership:
             del self._wakers[id(waker)]
 
     def _wake_all(self) -> None:
-        """Wake all threads and tasks that wait for a change; the caller holds the lock."""
+        """Wake all threads and tasks that wait for a change. The caller must hold the lock."""
         self._change_condition.notify_all()
         for waker in tuple(self._wakers.values()):
             waker()
 
     def _wake_thread(self) -> None:
-        """Wake the thread; the caller holds the lock."""
+        """Wake the thread that talks to the daemon. The caller must hold the lock."""
         if self._wakeup_fd >= 0:
             os.eventfd_write(self._wakeup_fd, 1)
 
@@ -268,13 +291,13 @@ class GroupMembership:
             self._listeners[id(listener)] = listener
 
     def remove_listener(self, listener: Listener) -> None:
-        """Send no more events."""
+        """Stop sending group events to a listener."""
         self._listeners.pop(id(listener), None)
 
     # Work in a term
 
     def begin_work(self, worker: int, *, exits: bool) -> tuple[TermState, LeaderWork] | None:
-        """Record that a user function runs in the current term: the next member leads only after it ends.
+        """Record that a user function starts in the current term, so that the next leader waits for it.
 
         Args:
             worker: the thread or task that runs the function.
@@ -291,7 +314,10 @@ class GroupMembership:
             return lead, work
 
     def end_work(self, lead: TermState, work: LeaderWork, failure: str = "") -> None:
-        """Record that a user function has ended; after a failure, another member is to lead."""
+        """Record that a user function has ended its work in a term.
+
+        If it has failed, another member is to lead.
+        """
         if sys.is_finalizing():
             # A coroutine that was never finished. The thread may have ended while it held the lock.
             return
@@ -308,7 +334,7 @@ class GroupMembership:
     # Requests
 
     def update_join_request(self, fields: ChangeFields) -> None:
-        """Change the metadata, or whether the member may lead.
+        """Change this member's metadata or standby flag, and queue the change for the daemon.
 
         Raises:
             ClusterError: this process is no member.
@@ -320,7 +346,7 @@ class GroupMembership:
             self._wake_thread()
 
     def submit_request(self, request: DaemonRequest) -> None:
-        """Ask the daemon a question. Wait for `answer`, and in any case call `outbox.forget` then.
+        """Queue a request for the daemon. The caller waits for its `answer`, then calls `outbox.forget`.
 
         Raises:
             ClusterError: this process is no member.
@@ -331,7 +357,10 @@ class GroupMembership:
             self._wake_thread()
 
     def ask(self, name: RequestName, fields: RequestFields, timeout_s: float | None = None) -> DaemonMessage:
-        """Ask the daemon a question, and return the answer; the errors are those of `DaemonRequest.unwrap_answer`."""
+        """Send a request to the peers daemon, wait for its answer, and return that.
+
+        This raises the errors of `DaemonRequest.unwrap_answer`.
+        """
         # Like `wait_until`, this gives up the lock, which a signal handler may have from what it has interrupted.
         answered = threading.Condition(self.lock)
         request = DaemonRequest(name, fields, threading.get_ident(), answered.notify, timeout_s)
@@ -348,13 +377,16 @@ class GroupMembership:
     # Messages
 
     def post(self, message: ServiceMessage) -> None:
-        """Send the daemon a message that needs no answer. While there is no connection, it waits."""
+        """Queue a message for the daemon that needs no answer.
+
+        The message stays queued while there is no connection.
+        """
         with self._change_condition:
             self.outbox.post(message)
             self._wake_thread()
 
     def set_message_handler(self, handler: Callable[[MessageFields], object]) -> None:
-        """Call a function for each message of another member. It must not block, and raise no error."""
+        """Set the callback for messages from other members. It must neither block nor raise."""
         with self._change_condition:
             self._message_handler = handler
             while self._early_messages:
@@ -363,7 +395,10 @@ class GroupMembership:
     # Leaving
 
     def start_leaving(self, timeout_s: float) -> None:
-        """Leave the group as soon as no work runs in a term any more. After a time, the term ends by itself."""
+        """Begin to leave the group, which completes once the leader's work has ended.
+
+        After the timeout, the term ends by itself.
+        """
         with self._change_condition:
             self._is_leaving = True
             self._heartbeats_end_at = min(self._heartbeats_end_at, read_boot_clock() + timeout_s)
@@ -372,11 +407,11 @@ class GroupMembership:
             self._wake_thread()
 
     def has_left(self, worker: int) -> bool:
-        """Return whether the member has left, or waits only for the work that a thread or task runs itself."""
+        """Return whether the member has left, or waits only for the given thread's or task's own work."""
         return self.is_over or self._terms.runs_work(worker)
 
     def leave(self, timeout_s: float, worker: int) -> None:
-        """Leave the group. Work that runs on other threads or tasks gets the time to end first."""
+        """Leave the group, after waiting up to the timeout for leader work on other threads or tasks."""
         if self.is_over:
             return
         self.start_leaving(timeout_s)
@@ -424,7 +459,7 @@ class GroupMembership:
             self._sleep_and_poll(REJOIN_DELAY_S)
 
     def _connect_or_start_daemon(self) -> DaemonConnection | None:
-        """Connect to the daemon; start it if there is none. Return None if the member leaves meanwhile."""
+        """Connect to the peers daemon, starting one if needed, or return None if the member leaves first."""
         starter: DaemonStarter | None = None
         delay_s = FIRST_POLL_INTERVAL_S
         end = time.monotonic() + START_TIMEOUT_S
@@ -473,7 +508,7 @@ class GroupMembership:
             self._wait_for_message(min(self._process_deadlines(), end) - now)
 
     def _exchange_messages(self, connection: DaemonConnection) -> bool:
-        """Send pending messages, and handle the next ones that arrive; return whether the connection is open."""
+        """Send pending messages, handle incoming ones, and return whether the connection is still open."""
         at = self._process_deadlines()
         if self._is_connected:
             self._send_all(connection)
@@ -500,7 +535,7 @@ class GroupMembership:
         return is_open
 
     def _wait_for_message(self, duration_s: float, connection: DaemonConnection | None = None) -> bool:
-        """Wait for a message, for another thread, or for a time; return whether there is a message."""
+        """Wait for a message from the daemon, a wakeup or a timeout, and return whether a message came."""
         poller = select.poll()
         poller.register(self._wakeup_fd, select.POLLIN)
         if connection is not None:
@@ -564,7 +599,7 @@ class GroupMembership:
             self._handle_message(name, message)
 
     def _handle_message(self, name: str, message: DaemonMessage) -> None:
-        """Handle a message whose only key is `name`."""
+        """Handle one message from the peers daemon. `name` is the message's only key."""
         match name:
             case "joined":
                 self._on_joined(message[name])
@@ -588,7 +623,7 @@ class GroupMembership:
             case "message":
                 self._message_handler(message[name])
             case _:
-                """A later version may send more."""
+                """A later version of the daemon may send other messages, which are ignored."""
 
     def _on_stop_request(self, fields: StopFields) -> None:
         self._terms.stop(fields["why"], token=fields["token"])
@@ -632,7 +667,7 @@ class GroupMembership:
         )
 
     def _publish_view(self) -> None:
-        """Replace the view by the current state if that differs, and send the differences to all listeners."""
+        """Rebuild the view of the group if it has changed, and send the changes to all listeners as events."""
         before, leader, why = self.view, self._leader, self._leader_change_reason
         if leader == self.identifier and self._terms.stop_reason and self.current_term is None:
             leader, why = "", why or self._terms.stop_reason
@@ -650,7 +685,10 @@ class GroupMembership:
         self._wake_all()
 
     def _record_connection_loss(self, reason: str) -> None:
-        """Record that the connection broke. Usually a new one follows in a moment, and nothing else changes."""
+        """Record that the connection to the daemon broke.
+
+        Usually a new connection follows in a moment, and nothing else changes.
+        """
         get_logger().info("%s: %s", self._join_request["group"], reason)
         self._daemon_error = reason
 

@@ -1,4 +1,4 @@
-"""Encodes and decodes the content of messages between members: JSON, or bytes."""
+"""Encodes and decodes the JSON or binary content of messages between members."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ MAX_MESSAGE_BYTES = 1_000_000
 
 
 def encode_content(message: object) -> ContentFields:
-    """Return the fields for the content of a message.
+    """Encode a message's content as the protocol field `body` for JSON, or `bytes` for binary data.
 
     Raises:
         TypeError: it is no JSON.
@@ -30,12 +30,12 @@ def encode_content(message: object) -> ContentFields:
 
 
 def decode_content(fields: ContentFields) -> Any:
-    """Return the content of a message."""
+    """Decode a message's content from its protocol fields."""
     return b64decode(fields["bytes"]) if "bytes" in fields else json.loads(fields.get("body", "null"))
 
 
 def encode_json(value: object, *, what: str) -> str:
-    """Return a value as JSON.
+    """Encode a value as compact JSON text.
 
     Raises:
         TypeError: it is no JSON.

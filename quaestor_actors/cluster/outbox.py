@@ -1,4 +1,4 @@
-"""What a member has to send to the peers daemon, and the questions that wait for answers."""
+"""A member's queue of messages for the peers daemon, and its requests that await answers."""
 
 from __future__ import annotations
 
@@ -19,16 +19,19 @@ MAX_UNSENT_BYTES = 64_000_000
 
 
 class MemberOutbox:
-    """The messages and questions of one member. The caller holds the membership's lock, if nothing else is said."""
+    """Queues a member's messages for the peers daemon, and tracks its pending requests.
+
+    The caller must hold the membership's lock, unless a method says otherwise.
+    """
 
     def __init__(self) -> None:
-        """Begin without a connection."""
+        """Create an empty outbox."""
         self._send_queue: deque[bytes | DaemonRequest] = deque()
         self._posted_bytes = self._sent_bytes = 0
         self._requests: dict[int, DaemonRequest] = {}
         self._request_numbers = count(1)
         self._missing_abilities: dict[str, str] = {}
-        """The error message for each ability that the connected daemon does not have."""
+        """The error message for each protocol feature that the connected daemon does not support."""
 
     def __bool__(self) -> bool:
         """Return whether there is anything to send."""
@@ -36,34 +39,34 @@ class MemberOutbox:
 
     @property
     def pending_requests(self) -> tuple[DaemonRequest, ...]:
-        """All questions that were not forgotten."""
+        """All requests to the daemon that are still tracked."""
         return tuple(self._requests.values())
 
     @property
     def is_behind(self) -> bool:
-        """Whether the daemon takes messages more slowly than the program posts them, so that it must post no more."""
+        """Whether the unsent bytes for the daemon exceed the limit, so that the program must post no more."""
         return self._posted_bytes - self._sent_bytes > MAX_UNSENT_BYTES
 
     @property
     def has_outdated_answer(self) -> bool:
-        """Whether the daemon has yet to replace an answer from a previous connection."""
+        """Whether a request still waits for the daemon to replace its answer from a previous connection."""
         return any(
             each.is_outdated and not self.explain_missing_ability(each.required_ability)
             for each in self.pending_requests
         )
 
     def explain_missing_ability(self, ability: str) -> str:
-        """Return an error message if the daemon is too old to have an ability; empty: it has it."""
+        """Return an error message if the daemon is too old for a protocol feature, and otherwise ""."""
         return self._missing_abilities.get(ability, "")
 
     def post(self, message: ServiceMessage) -> None:
-        """Add a message that needs no answer."""
+        """Queue a message that needs no answer."""
         line = encode_line(message)
         self._posted_bytes += len(line)
         self._send_queue.append(line)
 
     def add_request(self, request: DaemonRequest, lead: TermState | None) -> None:
-        """Queue a question, with the term whose work asks it, if any."""
+        """Queue a request for the daemon, with the leader term in which it was made, if any."""
         request.number, request.lead = next(self._request_numbers), lead
         self._requests[request.number] = request
         self._send_queue.append(request)
@@ -75,7 +78,7 @@ class MemberOutbox:
             return
         if request.name == "follow" or (request.name == "set" and request.answer is None):
             # Tell the daemon to stop sending, or to stop retrying a write, which might undo a later one. It gets this
-            # before the next question, or with the next heartbeat.
+            # before the next request, or with the next heartbeat.
             self._send_queue.append(request)
 
     def receive(self, request_id: Json, answer: DaemonMessage) -> None:
@@ -84,7 +87,10 @@ class MemberOutbox:
             request.receive(answer)
 
     def on_connected(self, pid: int, abilities: Collection[str]) -> None:
-        """Record the daemon's pid and abilities. Questions that need other abilities would end the connection."""
+        """Record which features the newly connected daemon supports, and fail requests that need others.
+
+        Such requests would end the connection.
+        """
         remedy = f"end it with `kill {pid}`; the next one starts at once, and no leader changes"
         self._missing_abilities = {
             ability: f"the peers daemon runs since before the upgrade, and knows no {ability}: {remedy}"
@@ -100,7 +106,7 @@ class MemberOutbox:
             request.fail("input", missing_ability)
 
     def on_disconnected(self) -> None:
-        """Queue all idempotent questions again after the connection has ended. The others fail."""
+        """Requeue the idempotent requests after the connection has closed, and fail all other requests."""
         self._missing_abilities = {}
         for each in self.pending_requests:
             if each.is_queued or each.answer is not None:
@@ -112,7 +118,7 @@ class MemberOutbox:
                 each.fail("etcd", "the peers daemon has ended; the request may have taken effect or not")
 
     def send_queued(self, connection: DaemonConnection, until: float) -> None:
-        """Send the queued messages, but stop at a deadline. This needs no lock.
+        """Send the queued messages to the daemon until a deadline. This needs no lock.
 
         Raises:
             OSError: the daemon hangs, or the connection broke.
@@ -123,7 +129,7 @@ class MemberOutbox:
                 self._sent_bytes += len(each)
                 connection.send_line(each)
             elif each.answer is not None:
-                """It has failed meanwhile."""
+                """The request has failed while it was queued, so it is not sent."""
             elif self.explain_missing_ability(each.required_ability):
                 each.is_queued = False
             elif each.number in self._requests:

@@ -1,4 +1,4 @@
-"""The members of a group, and its changes, as a program sees them.
+"""The value classes for a group's members and for its events.
 
 These are no dataclasses, because that module takes a fifth of the SDK's time to load.
 """
@@ -47,7 +47,7 @@ class Peer(_ValueObject):
         pid: int = 0,
         since: float = 0.0,
     ) -> None:
-        """Describe a member.
+        """Store the address, identity and role of a group member.
 
         Args:
             host: the address at which others reach it.
@@ -80,7 +80,7 @@ class Sender(Peer):
     __slots__ = ("is_repeat", "message_id")
 
     def __init__(self, peer: Peer, *, message_id: str, is_repeat: bool) -> None:
-        """Take the member, and the facts about its message.
+        """Copy the sending member's fields, and add the message's id and whether it may be a repeat.
 
         Args:
             peer: the member.
@@ -108,7 +108,7 @@ class Change(_ValueObject):
     __slots__ = __match_args__ = ("key", "value", "is_deleted", "revision")
 
     def __init__(self, key: str, value: Any, *, is_deleted: bool, revision: int) -> None:
-        """Take the key, its new value or the fact that it was deleted, and the number of the change."""
+        """Store the key, its new value, whether it was deleted, and the revision of the change."""
         self.key = key
         self.value = value
         self.is_deleted = is_deleted
@@ -116,43 +116,43 @@ class Change(_ValueObject):
 
 
 class Joined(_ValueObject):
-    """A member has joined, or was there when the events began."""
+    """The event that a member has joined, or was already in the group when the events began."""
 
     __slots__ = __match_args__ = ("peer",)
 
     def __init__(self, peer: Peer) -> None:
-        """Take the member."""
+        """Store the member that has joined."""
         self.peer = peer
 
 
 class Left(_ValueObject):
-    """A member is gone."""
+    """The event that a member has left the group or was lost."""
 
     __slots__ = __match_args__ = ("peer", "why")
 
     def __init__(self, peer: Peer, why: str) -> None:
-        """Take the member, and the reason for people."""
+        """Store the member that has left, and a human-readable reason."""
         self.peer = peer
         self.why = why
 
 
 class Changed(_ValueObject):
-    """A member has changed its metadata, or whether it may lead."""
+    """The event that a member has changed its metadata or its standby flag."""
 
     __slots__ = __match_args__ = ("peer",)
 
     def __init__(self, peer: Peer) -> None:
-        """Take the member as it is now."""
+        """Store the member with its new values."""
         self.peer = peer
 
 
 class LeaderChanged(_ValueObject):
-    """Another member leads, or none."""
+    """The event that the group has a new leader, or no leader any more."""
 
     __slots__ = __match_args__ = ("old", "new", "why")
 
     def __init__(self, old: Peer | None, new: Peer | None, why: str) -> None:
-        """Take both leaders, and the reason for people."""
+        """Store the old and the new leader, and a human-readable reason for the change."""
         self.old = old
         self.new = new
         self.why = why

@@ -1,4 +1,6 @@
-"""The types of the messages between services and the peers daemon. docs/peers-protocol.md says what they mean.
+"""The types of the messages between services and the peers daemon.
+
+docs/peers-protocol.md says what they mean.
 
 Only type checkers need this module: import it under `TYPE_CHECKING`. The daemon treats what a service sends as a
 `JsonObject` until it has validated it.
@@ -14,24 +16,27 @@ RefusalKind: TypeAlias = Literal["taken", "input", "etcd"]
 FailureKind: TypeAlias = Literal[
     "not_leader", "input", "etcd", "timeout", "no_member", "failed", "lost", "changed", "gone", "absent", "cut", "left"
 ]
-"""The kinds of failure. `absent` and `cut` stay between daemons, and `left` within the SDK."""
+"""The kinds of failure that a request can end with.
+
+`absent` and `cut` are only used between daemons, and `left` only within the SDK.
+"""
 
 
 class EmptyFields(TypedDict):
-    """The fields of a message that has none."""
+    """The payload of a message that has no fields."""
 
 
 class RequestIdField(TypedDict, total=False):
-    """The id of a request, which its answer repeats. The sender adds it last."""
+    """The `id` field of a request, which the answer repeats. The sender adds it last."""
 
     id: Json
 
 
 class _Content(TypedDict, total=False):
     body: str
-    """The text of a JSON value."""
+    """The message's content as JSON text."""
     bytes: str
-    """Bytes in base64."""
+    """The message's binary content in base64."""
 
 
 @final
@@ -41,21 +46,21 @@ class ContentFields(_Content):
 
 @final
 class FailedFields(RequestIdField):
-    """The fields of `failed`."""
+    """The fields of the message `failed`, which reports why a request has failed."""
 
     kind: FailureKind
     reason: str
 
 
 MemberAnswer: TypeAlias = ContentFields | FailedFields
-"""The outcome of a message to another member."""
+"""The answer of another member to a message, or the failure to get one."""
 
 
 # Messages of the service
 
 
 class ServedFields(TypedDict, total=False):
-    """An entry of `serves` in `join`."""
+    """One service that a joining member provides, as listed in `serves` of the message `join`."""
 
     service: Required[str]
     port: Required[int]
@@ -65,7 +70,7 @@ class ServedFields(TypedDict, total=False):
 
 
 class JoinEtcdFields(TypedDict, total=False):
-    """The field `etcd` of `join`."""
+    """The endpoints and credentials of the etcd that a member names in the message `join`."""
 
     endpoints: Required[list[str]]
     user: str | None
@@ -76,21 +81,21 @@ class JoinEtcdFields(TypedDict, total=False):
 
 
 class JoinHostsFields(TypedDict):
-    """The field `hosts` of `join`."""
+    """The hosts of a multi-host etcd, as a member names them in the message `join`."""
 
     addresses: list[str]
     this: str | None
 
 
 class ChangeFields(TypedDict, total=False):
-    """The fields of `change`."""
+    """The fields of the message `change`, which updates a member's metadata or standby flag."""
 
     metadata: JsonObject
     standby: bool
 
 
 class JoinFields(ChangeFields, total=False):
-    """The fields of `join`. None stands for the default."""
+    """The fields of the message `join`, with which a process joins a group. None means the default."""
 
     group: Required[str]
     identifier: str | None
@@ -98,7 +103,7 @@ class JoinFields(ChangeFields, total=False):
     port: int
     leader: bool
     serves: list[ServedFields | JsonObject]
-    """The services. A mapping of the user is passed on unchecked."""
+    """The services that the member provides. A mapping given by the user is passed on unchecked."""
     lease_s: float
     etcd: JoinEtcdFields | None
     hosts: JoinHostsFields | None
@@ -107,7 +112,10 @@ class JoinFields(ChangeFields, total=False):
 
 
 class HandOverFields(RequestIdField):
-    """The fields of `hand_over`. A command, which has not joined, adds `group` and `by`."""
+    """The fields of the message `hand_over`, which asks the leader to step down.
+
+    A command, which has not joined the group, adds `group` and `by`.
+    """
 
     to: str | None
     group: NotRequired[str]
@@ -115,34 +123,37 @@ class HandOverFields(RequestIdField):
 
 
 class StopFields(TypedDict):
-    """The fields of `stop`, and of its answer `stopped`."""
+    """The fields of `stop`, which tells a leader to end its term, and of the answer `stopped`."""
 
     token: int
     why: str
 
 
 class ReadFields(RequestIdField):
-    """The fields of `read`."""
+    """The fields of the message `read`, which reads a value that a leader has written."""
 
     key: str
 
 
 class WriteFields(ReadFields):
-    """The fields of `write`."""
+    """The fields of the message `write`, with which a leader stores a value."""
 
     token: int
     value: str | None
 
 
 class TellFields(_Content, RequestIdField):
-    """The fields of `tell`. With an id, only a failure would repeat it."""
+    """The fields of `tell`, which sends other members a message that needs no answer.
+
+    If it has an id, only a failure repeats that id.
+    """
 
     to: str | None
     trace: NotRequired[Mapping[str, str]]
 
 
 class AskFields(TellFields):
-    """The fields of `ask`."""
+    """The fields of `ask`, which sends another member a message that needs an answer."""
 
     key: str
     timeout_s: float
@@ -150,7 +161,10 @@ class AskFields(TellFields):
 
 
 class AnswerFields(_Content, RequestIdField):
-    """The fields of `answer`: content, or `kind` and `reason`."""
+    """The fields of `answer`, with which a member answers a message that it has received.
+
+    It has either content, or the `kind` and `reason` of a failure.
+    """
 
     key: str
     kind: NotRequired[FailureKind]
@@ -158,7 +172,7 @@ class AnswerFields(_Content, RequestIdField):
 
 
 class FollowFields(RequestIdField):
-    """The fields of `follow`."""
+    """The fields of the message `follow`, which subscribes to a shared state."""
 
     state: str
     since: int | None
@@ -166,13 +180,13 @@ class FollowFields(RequestIdField):
 
 
 class GetFields(ReadFields):
-    """The fields of `get`."""
+    """The fields of the message `get`, which reads one key of a shared state."""
 
     state: str
 
 
 class SetFields(RequestIdField):
-    """The fields of `set`."""
+    """The fields of the message `set`, which changes keys of a shared state."""
 
     state: str
     values: Mapping[str, str | None]
@@ -182,12 +196,12 @@ class SetFields(RequestIdField):
 
 
 RequestName: TypeAlias = Literal["hand_over", "read", "write", "ask", "follow", "get", "set"]
-"""The messages of a member that get an answer with their id."""
+"""The names of the requests that the daemon answers with the request's id."""
 RequestFields: TypeAlias = HandOverFields | ReadFields | WriteFields | AskFields | FollowFields | GetFields | SetFields
 
 
 class ServiceMessage(TypedDict, total=False):
-    """A line that a service or a command sends. It usually has one key."""
+    """A message from a service or a command to the peers daemon. It usually has one key."""
 
     join: JoinFields
     alive: EmptyFields
@@ -212,7 +226,7 @@ class ServiceMessage(TypedDict, total=False):
 
 
 class JoinedFields(TypedDict):
-    """The fields of `joined`."""
+    """The fields of the message `joined`, which confirms a join and lists the group's members."""
 
     group: str
     identifier: str
@@ -220,25 +234,25 @@ class JoinedFields(TypedDict):
     leader: LeaderDocument | None
     etcd: str
     knows: NotRequired[Sequence[str]]
-    """The abilities of the daemon. An earlier version names none."""
+    """The protocol features that the daemon supports. An earlier version names none."""
 
 
 class RefusedFields(TypedDict):
-    """The fields of `refused`."""
+    """The fields of the message `refused`, with which the daemon rejects a join or a message."""
 
     kind: RefusalKind
     reason: str
 
 
 class DepartureFields(TypedDict):
-    """An entry of `gone` in `group`."""
+    """A member that has left, as listed in `gone` of the message `group`."""
 
     identifier: str
     why: str
 
 
 class GroupFields(TypedDict):
-    """The fields of `group`."""
+    """The fields of the message `group`, which reports changes of the members and the leader."""
 
     changed: list[PeerDocument]
     gone: list[DepartureFields]
@@ -247,7 +261,7 @@ class GroupFields(TypedDict):
 
 
 class LeadsFields(TypedDict):
-    """The fields of `leads`."""
+    """The fields of the message `leads`, which tells a member whether it leads, and until when."""
 
     token: int | None
     until: float
@@ -255,27 +269,27 @@ class LeadsFields(TypedDict):
 
 @final
 class WrittenFields(RequestIdField):
-    """The fields of `written`."""
+    """The fields of the message `written`, which confirms a write."""
 
     revision: int
 
 
 class ValueFields(RequestIdField):
-    """The fields of `value`."""
+    """The fields of the message `value`, which answers a read."""
 
     value: NotRequired[str | None]
     revision: int
 
 
 class AnsweredFields(_Content, RequestIdField):
-    """The fields of `answered`."""
+    """The fields of the message `answered`, which brings another member's answer to an `ask`."""
 
 
 class MessageFields(_Content):
-    """The fields of `message`."""
+    """The fields of `message`, which delivers another member's message to this member."""
 
     key: str | None
-    """The key of a question; None: the message needs no answer."""
+    """The key that identifies a request across retries, or None if the message needs no answer."""
     sender: str
     trace: NotRequired[Mapping[str, str]]
     is_repeat: bool
@@ -285,7 +299,7 @@ class MessageFields(_Content):
 
 
 class StateEntryFields(TypedDict):
-    """An entry in `state`. One without `value` was deleted."""
+    """One key of a shared state in the message `state`. An entry without `value` was deleted."""
 
     key: str
     revision: int
@@ -293,7 +307,7 @@ class StateEntryFields(TypedDict):
 
 
 class StateFields(RequestIdField):
-    """The fields of `state`."""
+    """The fields of the message `state`, which brings the entries or changes of a shared state."""
 
     revision: int
     entries: list[StateEntryFields]
@@ -302,20 +316,26 @@ class StateFields(RequestIdField):
 
 
 class HandedFields(RequestIdField, total=False):
-    """The fields of `handed`. The SDK answers without `to` if the leader's own work has asked."""
+    """The fields of the message `handed`, which confirms that the leader has stepped down.
+
+    The SDK answers without `to` if the leader's own work has asked.
+    """
 
     to: str
 
 
 class OutageFields(RequestIdField):
-    """The fields of `stale`, and without an id those of `trouble`."""
+    """The fields of the messages that report the start or the end of an outage.
+
+    They are `stale`, which has a request id, and `trouble`, which has none.
+    """
 
     reason: str | None
-    """The reason for the outage; None: it is over."""
+    """The reason for the outage, or None when it is over."""
 
 
 class DaemonMessage(TypedDict, total=False):
-    """A line that the daemon sends. It usually has one key."""
+    """A message from the peers daemon to a service or a command. It usually has one key."""
 
     joined: JoinedFields
     refused: RefusedFields

@@ -1,4 +1,7 @@
-"""A drop-in for the package QCluster: its programs and JSON files run with one changed import."""
+"""A drop-in replacement for the package QCluster, for which programs change only one import.
+
+Its JSON files work unchanged.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ from quaestor_actors.cluster.qcluster_peers import read_other_peers, read_own_pe
 JOIN_TIMEOUT_S = 10.0
 LEADER_TIMEOUT_S = 2.0
 _OWN_ETCD_NAME = "the peers daemon's own"
-"""The etcd of members on one machine, as the daemon names it."""
+"""The name that the peers daemon reports for the etcd that it runs for one machine."""
 
 
 class QCluster(BaseCluster):
@@ -100,7 +103,7 @@ class QCluster(BaseCluster):
         self._membership.wait_until(lambda: self._membership.get_leader() is not None, LEADER_TIMEOUT_S)
 
     def get_leader_info(self) -> Peer | None:
-        """Return the leader, which may be this peer; None: no member leads."""
+        """Return the leader, which may be this peer, or None if no member leads."""
         leader = super().get_leader_info()
         if leader is None or (configured := self._peers.get(leader.identifier)) is None:
             return leader
@@ -110,7 +113,7 @@ class QCluster(BaseCluster):
         return found
 
     def _check_ports(self) -> None:
-        """Refuse a group whose members have other ports than in this configuration."""
+        """Raise `JoinError` if a member has joined with a port other than the configured one."""
         for peer in self.members():
             configured = self._peers.get(peer.identifier)
             if configured is not None and configured.port != peer.port:
@@ -127,7 +130,7 @@ def join_address(host: str, port: int) -> str:
 
 
 def _check_own_host(host: str) -> None:
-    """Refuse a wildcard address, because the files of all peers must name the same hosts."""
+    """Raise `JoinError` for a wildcard address, because all peers' files must name the same hosts."""
     if host in {"0.0.0.0", "::"}:  # noqa: S104 - nothing listens there
         raise JoinError(
             f"listen_host is {host}, which names no machine: with cookieFile, write the address that the other files "
@@ -136,7 +139,7 @@ def _check_own_host(host: str) -> None:
 
 
 def _check_peers_are_local(peers: Iterable[Peer]) -> None:
-    """Refuse peers on other machines: each machine would have a leader of its own."""
+    """Raise `JoinError` if a peer is on another machine, which would elect a leader of its own."""
     for peer in peers:
         if not _is_this_machine(peer.host):
             raise JoinError(
@@ -147,7 +150,7 @@ def _check_peers_are_local(peers: Iterable[Peer]) -> None:
 
 
 def _is_this_machine(host: str) -> bool:
-    """Return whether a host is this machine: only then can a socket have one of its addresses."""
+    """Return whether a host is this machine, by trying to bind a socket to its addresses."""
     try:
         found = socket.getaddrinfo(host, 0, type=socket.SOCK_DGRAM)
     except OSError:

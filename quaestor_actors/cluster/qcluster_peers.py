@@ -12,7 +12,7 @@ _EXAMPLE_PEER = '{"host": "localhost", "port": 7002, "identifier": "server_b"}'
 
 
 def read_own_peer(identifier: object, host: object, port: object) -> Peer:
-    """Return the peer that the configuration is for.
+    """Validate and return this process's own peer from a QCluster configuration.
 
     Raises:
         JoinError: a value is missing or wrong.
@@ -23,7 +23,7 @@ def read_own_peer(identifier: object, host: object, port: object) -> Peer:
 
 
 def read_other_peers(own: Peer, peers: object) -> dict[str, Peer]:
-    """Return the other peers by identifier.
+    """Validate the other peers of a QCluster configuration, and return them by identifier.
 
     Raises:
         JoinError: a value is missing or wrong, or a peer is there twice.

@@ -1,4 +1,4 @@
-"""A question to the peers daemon, and its answer."""
+"""A request to the peers daemon, and its answer."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ HAND_OVER_TIMEOUT_S = 15.0
 
 
 class DaemonRequest:
-    """A question to the daemon."""
+    """A request to the peers daemon, which holds the answer once that arrives."""
 
     __slots__ = ("_wake", "answer", "fields", "is_queued", "is_sent", "lead", "name", "number", "timeout_s", "worker")
 
@@ -38,14 +38,17 @@ class DaemonRequest:
         wake: Callable[[], object],
         timeout_s: float | None = None,
     ) -> None:
-        """Take the message, the thread or task that awaits the answer, a function that wakes it, and a timeout."""
+        """Store the request's message and timeout, its waiting thread or task, and the wakeup callback."""
         self._wake = wake
         self.name: RequestName = name
         self.fields = fields
         self.worker = worker
         self.timeout_s = timeout_s or (HAND_OVER_TIMEOUT_S if name == "hand_over" else REQUEST_TIMEOUT_S)
         self.number = 0
-        """The id of the request. The membership sets it, and also the term whose work has asked."""
+        """The id of the request, which the membership sets.
+
+        The membership also sets the term in whose work the request was made.
+        """
         self.lead: TermState | None = None
         self.is_queued = True
         """Whether the request is about to be sent, for the first time or again."""
@@ -53,16 +56,16 @@ class DaemonRequest:
         self.answer: DaemonMessage | None = None
 
     def encode(self) -> bytes:
-        """Return the line that is sent to the daemon."""
+        """Encode the request as the line that is sent to the daemon."""
         return encode_line({self.name: {**self.fields, "id": self.number}})
 
     def receive(self, answer: DaemonMessage) -> None:
-        """Take an answer, on the membership's thread."""
+        """Finish the request with the daemon's answer. This runs on the membership's thread."""
         self.finish(answer)
 
     @property
     def required_ability(self) -> str:
-        """The ability that the daemon needs for this request; empty: every daemon can handle it."""
+        """The protocol feature that the daemon must support for this request, or "" if none."""
         return _ABILITY_BY_REQUEST.get(self.name, "")
 
     @property
@@ -72,7 +75,7 @@ class DaemonRequest:
 
     @property
     def is_outdated(self) -> bool:
-        """Whether the program has an answer from a previous connection, which this one has yet to replace."""
+        """Whether the request's answer came over a previous connection and has not been replaced yet."""
         return False
 
     def fail(self, kind: FailureKind, reason: str) -> None:
@@ -80,13 +83,16 @@ class DaemonRequest:
         self.finish({"failed": {"kind": kind, "reason": reason}})
 
     def finish(self, answer: DaemonMessage) -> None:
-        """Set the answer and wake the waiter, unless there is one already. The caller holds the membership's lock."""
+        """Set the request's answer and wake its waiter, unless it is already answered.
+
+        The caller must hold the membership's lock.
+        """
         if self.answer is None:
             self.answer = answer
             self._wake()
 
     def unwrap_answer(self) -> DaemonMessage:
-        """Return the answer.
+        """Return the daemon's answer, or raise the exception that matches its failure.
 
         Raises:
             NotLeaderError: the term is over; nothing was written.

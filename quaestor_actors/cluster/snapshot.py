@@ -1,4 +1,6 @@
-"""The types of the documents in which the peers daemon describes groups: docs/peers-protocol.md, "Read-only clients".
+"""The types of the JSON documents in which the peers daemon describes its groups.
+
+See docs/peers-protocol.md, "Read-only clients".
 
 A field is `NotRequired` if a daemon of an earlier version omits it. Only type checkers need this module: import it
 under `TYPE_CHECKING`.
@@ -23,14 +25,14 @@ class PeerDocument(TypedDict):
 
 
 class LeaderDocument(TypedDict):
-    """The leader of a group."""
+    """The identifier and fencing token of a group's leader."""
 
     identifier: str
     token: int
 
 
 class ServiceDocument(TypedDict):
-    """An entry of the message `services`."""
+    """A service of a group member, as listed in the daemon's message `services`."""
 
     service: str
     host: str
@@ -42,22 +44,22 @@ class ServiceDocument(TypedDict):
 
 
 class PeerSnapshot(PeerDocument):
-    """A member of a group in the snapshot."""
+    """A group member and its role, in the peers daemon's snapshot."""
 
     role: str
-    """The value of a `PeerRole`. A later version may have more."""
+    """The member's role, as a value of `PeerRole`. A later version may have more values."""
     boot: NotRequired[str]
     is_here: bool
 
 
 class LeaderSnapshot(LeaderDocument):
-    """The leader of a group in the snapshot."""
+    """A group's leader and the start of its term, in the peers daemon's snapshot."""
 
     since: NotRequired[float | None]
 
 
 class GroupSnapshot(TypedDict):
-    """A group in the snapshot."""
+    """A group with its leader, members and counters, in the peers daemon's snapshot."""
 
     group: str
     leader: LeaderSnapshot | None
@@ -70,7 +72,7 @@ class GroupSnapshot(TypedDict):
 
 
 class WaitingPeerSnapshot(TypedDict):
-    """A local member that has not joined yet."""
+    """A local process that is still waiting to join its group, in the peers daemon's snapshot."""
 
     group: str
     identifier: str
@@ -78,17 +80,17 @@ class WaitingPeerSnapshot(TypedDict):
 
 
 class EtcdHostSnapshot(TypedDict):
-    """One of the hosts that keep an etcd together."""
+    """One host of a multi-host etcd and its state, in the peers daemon's snapshot."""
 
     address: str
     is_here: bool
     state: str | None
-    """The value of an `EtcdHostState`; None: it is not known yet."""
+    """The host's state as a value of `EtcdHostState`, or None if it is not known yet."""
     since: float | None
 
 
 class TlsSnapshot(TypedDict):
-    """The files with which the daemon connects to an etcd."""
+    """The paths of the TLS files with which the daemon connects to an etcd."""
 
     ca: str | None
     cert: str | None
@@ -96,7 +98,7 @@ class TlsSnapshot(TypedDict):
 
 
 class SpaceSnapshot(TypedDict):
-    """The size and the quota of the database of an etcd that the daemon keeps."""
+    """The database size and quota of an etcd that the peers daemon runs."""
 
     size_bytes: int
     used_bytes: int
@@ -125,10 +127,13 @@ class StoreSnapshot(TypedDict):
 
 
 class DaemonSnapshot(TypedDict, total=False):
-    """The fields of `shown`: all groups in all etcds that the daemon uses. Without a daemon, there is only `stores`."""
+    """The peers daemon's snapshot of all groups in all etcds that it uses.
+
+    It is the payload of the message `shown`. Without a daemon, it has only `stores`.
+    """
 
     version: str
     code: tuple[str, int, int] | None
-    """The fields of an `Installation`, as a JSON list."""
+    """The installation whose code the daemon runs, as a JSON list of the fields of `Installation`."""
     pid: int
     stores: Required[list[StoreSnapshot]]

@@ -1,4 +1,7 @@
-"""The roles and states that the peers daemon's snapshot names. The SDK itself does not load this module."""
+"""The enums for member roles and etcd host states in the peers daemon's snapshot.
+
+The SDK itself does not load this module.
+"""
 
 from enum import StrEnum
 
@@ -10,9 +13,9 @@ class PeerRole(StrEnum):
     FOLLOWS = "follows"
     STANDBY = "standby"
     MEMBER = "member"
-    """The member takes no part in elections."""
+    """The role of a member that takes no part in elections."""
     UNKNOWN = "unknown"
-    """The member was the leader, and etcd does not answer. Only commands show this."""
+    """The role of the last known leader while etcd does not answer. Only commands show it."""
 
 
 class EtcdHostState(StrEnum):
@@ -20,5 +23,8 @@ class EtcdHostState(StrEnum):
 
     SERVES = "serves"
     WAITS = "waits"
-    """The host answers, but its etcd does not: there is no majority, or etcd does not run."""
+    """The state of a host that answers while its etcd does not.
+
+    Either there is no majority, or etcd does not run.
+    """
     LOST = "lost"

@@ -1,4 +1,7 @@
-"""A shared state: a dictionary that all members of a group have in memory, and etcd on the disks of a majority."""
+"""A shared state, which is a dictionary that all members of a group have in memory.
+
+etcd stores it on the disks of a majority of its hosts.
+"""
 
 from __future__ import annotations
 
@@ -28,10 +31,13 @@ Result = TypeVar("Result")
 
 
 class BaseState(Mapping[str, Any]):
-    """The part of `State` that never waits. Each read gives a new object, so a program may change it."""
+    """The base class with the non-blocking methods of `State`.
+
+    Each read gives a new object, so a program may change it.
+    """
 
     def __init__(self, membership: GroupMembership, copy: StateCopy, token: int | None = None) -> None:
-        """Take the copy of this process.
+        """Wrap this process's local copy of a shared state.
 
         Args:
             membership: the membership of this process.
@@ -57,7 +63,10 @@ class BaseState(Mapping[str, Any]):
 
     @property
     def trouble(self) -> str:
-        """The reason why this copy may be stale, such as an etcd without a majority; empty: it is current."""
+        """The reason why the local copy may be stale, or "" if it is current.
+
+        An example is an etcd without a majority.
+        """
         membership = self._membership
         why_over = membership.end_reason or self._copy.end_reason
         return (
@@ -68,13 +77,13 @@ class BaseState(Mapping[str, Any]):
         )
 
     def __getitem__(self, key: str) -> Any:
-        """Return a value from memory."""
+        """Return the value of a key from the local copy."""
         if (found := self._get_copy().get(key)) is None:
             raise KeyError(key)
         return decode_value(found[0], key)
 
     def __iter__(self) -> Iterator[str]:
-        """Return all keys."""
+        """Iterate over a snapshot of all keys."""
         return iter(self._snapshot_entries())
 
     def __len__(self) -> int:
@@ -82,26 +91,29 @@ class BaseState(Mapping[str, Any]):
         return len(self._get_copy())
 
     def __contains__(self, key: object) -> bool:
-        """Return whether there is a key."""
+        """Return whether the local copy has the key."""
         return isinstance(key, str) and self._get_copy().get(key) is not None
 
     def items(self) -> ItemsView[str, Any]:
-        """Return all keys and values as they were at one moment."""
+        """Return the keys and values of a consistent snapshot of the state."""
         return self.copy().items()
 
     def values(self) -> ValuesView[Any]:
-        """Return all values as they were at one moment."""
+        """Return the values of a consistent snapshot of the state."""
         return self.copy().values()
 
     def copy(self) -> dict[str, Any]:
-        """Return everything as it was at one moment. `dict(state)` asks for each key, and fails if one vanishes."""
+        """Return a consistent snapshot of the state as a dictionary.
+
+        In contrast, `dict(state)` reads each key separately, and fails if one vanishes.
+        """
         return {key: decode_value(text, key) for key, (text, _) in self._snapshot_entries().items()}
 
     def __repr__(self) -> str:
         return f"<{self.name}: {len(self._copy)} keys at revision {self.revision}>"
 
     def _get_copy(self) -> StateCopy:
-        """Return the copy, but not in a forked child, where nothing would ever change it.
+        """Return the local copy of the state, or raise in a forked child, where it would never update.
 
         Raises:
             ClusterError: this process was forked from the member.
@@ -116,13 +128,13 @@ class BaseState(Mapping[str, Any]):
             return copy.snapshot_entries()
 
     def _build_draft(self, function: Callable[[Draft], Any]) -> Draft:
-        """Run a function on a snapshot of the local copy, and return its changes."""
+        """Run a transaction function on a snapshot of the local copy, and return the resulting draft."""
         return Draft.from_function(function, self._snapshot_entries())
 
     def _build_change_request(
         self, texts: Mapping[str, str | None], revisions: Mapping[str, int] | None = None
     ) -> SetFields:
-        """Return the request for a change.
+        """Validate a change of the state, and return the fields of its `set` request.
 
         Args:
             texts: the new values as JSON; None: delete the key.
@@ -141,7 +153,7 @@ class BaseState(Mapping[str, Any]):
         }
 
     def _has_seen_change(self, texts: Mapping[str, str | None], revision: int) -> bool:
-        """Return whether the local copy has a change that this process has written, or never will have it."""
+        """Return whether the local copy has received this process's write, or never will."""
         if self._membership.is_over or self._copy.end_reason:
             return True
         # Deleting missing keys changes nothing.
@@ -149,15 +161,15 @@ class BaseState(Mapping[str, Any]):
         return self._copy.revision >= revision or are_gone
 
     def _has_newer_revision(self, draft: Draft) -> bool:
-        """Return whether the local copy has a newer revision of a key that a function has used."""
+        """Return whether the local copy has a newer revision of any key that a transaction has used."""
         return any(self._copy.get_revision(key) != revision for key, revision in draft.revisions.items())
 
 
 class State(BaseState):
-    """The state for a program without asyncio."""
+    """A dictionary that all members of a group share, for programs without asyncio."""
 
     def read(self, key: str, default: Any = None) -> Any:
-        """Return the newest value, whichever member has written it.
+        """Read the newest value of a key from etcd, whichever member has written it.
 
         Raises:
             StoreUnavailableError: etcd does not answer, or has no majority.
@@ -176,7 +188,7 @@ class State(BaseState):
         self.delete(key)
 
     def write(self, key: str, value: Any) -> None:
-        """Write a value, and return when a majority has it on disk, and this process in memory.
+        """Write a value, and wait until a majority of etcd has it on disk and the local copy has it.
 
         Raises:
             NotLeaderError: the term is over; nothing was written.
@@ -186,15 +198,15 @@ class State(BaseState):
         self.update({key: value})
 
     def update(self, values: Mapping[str, Any]) -> None:
-        """Write up to 100 values together: no member ever sees only some of them. The errors are those of `write`."""
+        """Write up to 100 values atomically. This raises the same errors as `write`."""
         self._write_and_wait(self._build_change_request(encode_values(values)))
 
     def delete(self, key: str) -> None:
-        """Delete a key if it exists, like `write`."""
+        """Delete a key if it exists. This waits and raises as `write` does."""
         self._write_and_wait(self._build_change_request({key: None}))
 
     def change(self, key: str, function: Callable[[Any], Any], *, default: Any = None) -> Any:
-        """Replace a value by the one that a function returns for it, and return that. No change of others is lost.
+        """Atomically replace a key's value with `function(value)`, and return the new value.
 
         Args:
             key: the key.
@@ -207,7 +219,7 @@ class State(BaseState):
         return self.transact(partial(replace_value, key, function, default))
 
     def transact(self, function: Callable[[Draft], Result]) -> Result:
-        """Call a function as if no other member changed anything meanwhile, and return its result.
+        """Run a function as a transaction on the state, and return its result.
 
         Its changes are made together, or none of them is if it raises an error. The errors are those of `write`.
 
@@ -229,7 +241,7 @@ class State(BaseState):
                 return cast("Result", draft.result)
 
     def changes(self, since: int | None = None) -> Iterator[Change]:
-        """Return each change after a revision, in order, until this process leaves the group.
+        """Return an iterator over all changes after a revision, in order, until this process leaves.
 
         Args:
             since: the revision; None: the current one of this copy.
@@ -256,7 +268,7 @@ class State(BaseState):
 
 
 def open_state(membership: GroupMembership, name: str, *, unsafe: bool, token: int | None = None) -> State:
-    """Return a shared state, once this process has received all of it."""
+    """Subscribe to a shared state, wait until all of it has arrived, and return it."""
     copy = ensure_copy(membership, validate_name(name), unsafe=unsafe)
     while not copy.has_progressed(parts := copy.received_parts) and membership.wait_until(
         partial(copy.has_progressed, parts), REQUEST_TIMEOUT_S
@@ -281,7 +293,7 @@ def check_copy(membership: GroupMembership, copy: StateCopy) -> None:
 
 
 def replace_value(key: str, function: Callable[[Any], Any], default: Any, draft: Draft) -> Any:
-    """Replace a value in a draft by the one that a function returns for it."""
+    """Replace a key's value in a draft with `function(value)`, and return the new value."""
     draft[key] = value = function(draft[key] if key in draft else deepcopy(default))
     if value is None:
         raise TypeError(f"the function for {key} has returned None: it must return the new value")

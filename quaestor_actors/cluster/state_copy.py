@@ -1,6 +1,6 @@
-"""A shared state as this process knows it: a copy of everything, and the changes for a program.
+"""A process's subscriptions to a shared state, which are its local copy and its feeds of changes.
 
-Both are questions to the daemon that have many answers. A member asks them again over each new connection.
+Both are requests to the daemon that have many answers. A member sends them again over each new connection.
 """
 
 from __future__ import annotations
@@ -18,29 +18,35 @@ if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import DaemonMessage, FollowFields, StateEntryFields, StateFields
 
 MAX_BUFFERED_BYTES = 20_000_000
-"""The approximate limit for the changes in memory that a slow program has not read. etcd keeps the rest."""
+"""The approximate memory limit for the changes that a slow program has not read yet.
+
+etcd keeps the rest.
+"""
 CHANGE_OVERHEAD_BYTES = 500
-"""The bytes that a change takes besides its value."""
+"""The estimated memory overhead of one buffered change, besides its value."""
 
 
 def _wake_nobody() -> None:
-    """Wake no thread or task: they wait for the state, and not for one answer."""
+    """Do nothing, because callers wait for the state itself and not for a single answer."""
 
 
 class StateFeed(DaemonRequest):
-    """A question whose answers are a state, or its changes. It has `answer` only when there will be no more of them."""
+    """A long-lived request to the daemon whose answers bring a shared state or its changes.
+
+    Its `answer` is only set when no more of them will come.
+    """
 
     fields: FollowFields
 
     def __init__(self, state: str, *, since: int | None, unsafe: bool) -> None:
-        """Take the name of the state, and the revision up to which it is known."""
+        """Create the subscription to a state, either in full or from a revision on."""
         super().__init__("follow", {"state": state, "since": since, "unsafe": unsafe}, worker=0, wake=_wake_nobody)
         self.state = state
         self.stale_reason = ""
-        """The reason why the daemon may not have sent everything yet."""
+        """The reason why the data received so far may be out of date."""
 
     def receive(self, answer: DaemonMessage) -> None:
-        """Handle an answer: a part of the state, a report that it is stale, or a failure."""
+        """Handle a chunk of the state, a report that the state is stale, or a failure from the daemon."""
         if "state" in answer:
             self.apply_part(answer["state"])
         elif "stale" in answer:
@@ -49,31 +55,37 @@ class StateFeed(DaemonRequest):
             super().receive(answer)
 
     def apply_part(self, fields: StateFields) -> None:
-        """Apply a part of the state, or of a change."""
+        """Apply one chunk of the state or of a change."""
         raise NotImplementedError
 
 
 class StateCopy(StateFeed):
-    """The local copy of a state: all keys with their JSON values. The membership's thread applies changes."""
+    """The local copy of a shared state, with all keys and their JSON values.
+
+    The membership's thread applies the changes.
+    """
 
     def __init__(self, state: str, *, unsafe: bool) -> None:
         """Start with an empty copy."""
         super().__init__(state, since=None, unsafe=unsafe)
         self.revision = 0
-        """The revision of the last change; 0: the state is not known yet."""
+        """The revision of the last change, or 0 if the state has not been loaded yet."""
         self.received_parts = 0
-        """The number of parts that have arrived. A large state takes its time."""
+        """The number of chunks received so far, which shows progress while a large state loads."""
         self._entries: dict[str, tuple[str, int]] = {}
         self._partial_entries: list[tuple[str, str | None, int]] = []
-        """The entries of the parts that have arrived so far: key, JSON text (None: deleted) and revision."""
+        """The entries received so far for an incomplete state or change.
+
+        Each is a key, its JSON text or None if it was deleted, and its revision.
+        """
         self._partial_revision = 0
-        """The revision of the state or change whose parts arrive."""
+        """The revision of the state or change that is currently arriving in chunks."""
         self._is_shared = False
-        """Whether a program may be reading `_entries` as a whole, so that a change needs a new one."""
+        """Whether `_entries` was given to the program as a snapshot, and must be copied before a change."""
         self._awaits_snapshot = False
 
     def encode(self) -> bytes:
-        """Return the request for the whole state, and drop the parts that a broken connection has brought."""
+        """Encode the request for the whole state, and drop any chunks left from a broken connection."""
         self._partial_entries = []
         self._awaits_snapshot = True
         self.stale_reason = "the state is being read"
@@ -81,29 +93,32 @@ class StateCopy(StateFeed):
 
     @property
     def is_outdated(self) -> bool:
-        """Whether this is the state as a previous connection has brought it."""
+        """Whether the copy came over a previous connection and has not been reloaded yet."""
         return bool(self.revision) and self.answer is None and (self.is_queued or self._awaits_snapshot)
 
     @property
     def end_reason(self) -> str:
-        """The reason why no more changes come, such as an etcd that refuses its user; empty: they still come."""
+        """The reason why the copy gets no more changes, or "" while it does.
+
+        An example is an etcd that refuses its user.
+        """
         return "" if self.answer is None else self.answer["failed"]["reason"]
 
     def has_progressed(self, previous_parts: int) -> bool:
-        """Return whether the state is known, or cannot be read, or more parts of it have arrived."""
+        """Return whether loading the state has finished, has failed, or has brought further chunks."""
         return bool(self.revision or self.answer) or self.received_parts > previous_parts
 
     def get(self, key: str) -> tuple[str, int] | None:
-        """Return the text and the revision of a key."""
+        """Return the JSON text and the revision of a key, or None if it does not exist."""
         return self._entries.get(key)
 
     def get_revision(self, key: str) -> int:
-        """Return the revision of a key's last change; 0: there is no such key."""
+        """Return the revision of a key's last change, or 0 if the key does not exist."""
         found = self._entries.get(key)
         return 0 if found is None else found[1]
 
     def snapshot_entries(self) -> Mapping[str, tuple[str, int]]:
-        """Return all entries of one revision. The caller holds the membership's lock."""
+        """Return a consistent snapshot of all entries. The caller must hold the membership's lock."""
         self._is_shared = True
         return self._entries
 
@@ -111,7 +126,7 @@ class StateCopy(StateFeed):
         return len(self._entries)
 
     def apply_part(self, fields: StateFields) -> None:
-        """Apply the whole state, changes that were made together, or a part of either."""
+        """Collect one chunk of the state or of a transaction, and apply all chunks after the last one."""
         if fields["revision"] != self._partial_revision:
             # If the daemon loses etcd while it sends the state, it begins anew.
             self._partial_entries, self._partial_revision = [], fields["revision"]
@@ -137,7 +152,7 @@ class ChangeFeed(StateFeed):
     """A buffer of the changes of a state that a program has not read yet."""
 
     def __init__(self, state: str, revision: int) -> None:
-        """Begin after a revision."""
+        """Create a feed of the changes after a revision."""
         super().__init__(state, since=revision, unsafe=True)
         self._revision = revision
         self._unread_changes: deque[StateEntryFields] = deque()
@@ -147,13 +162,13 @@ class ChangeFeed(StateFeed):
         """Whether the buffer is full because the program is slow, so that all further changes are dropped."""
 
     def encode(self) -> bytes:
-        """Return the request for all changes that are not known yet."""
+        """Encode the request for all changes after the last received revision."""
         self.fields = {**self.fields, "since": self._revision}
         self._partial_entries = []
         return super().encode()
 
     def apply_part(self, fields: StateFields) -> None:
-        """Buffer changes that were made together, or a part of them."""
+        """Collect one chunk of a transaction's changes, and buffer all of them after the last chunk."""
         if self._is_full:
             return
         self._partial_entries += fields["entries"]
@@ -166,15 +181,15 @@ class ChangeFeed(StateFeed):
             self._is_full = self._buffered_bytes > MAX_BUFFERED_BYTES
 
     def has_updates(self) -> bool:
-        """Return whether there are changes, or will be no more."""
+        """Return whether the feed has unread changes or has ended."""
         return bool(self._unread_changes) or self._is_full or self.answer is not None
 
     def has_ended(self) -> bool:
-        """Return whether there will be no more changes, and the program has taken all."""
+        """Return whether the feed has ended and the program has read all of its changes."""
         return not self._unread_changes and (self._is_full or self.answer is not None)
 
     def create_next_feed(self) -> ChangeFeed | None:
-        """Return a new feed for the changes that this one has dropped; None: no more can be followed.
+        """Return a new feed that continues where this full one stopped, or None if none can follow.
 
         Raises:
             ChangesLostError: they are not kept any more.
@@ -185,7 +200,7 @@ class ChangeFeed(StateFeed):
         return None
 
     def pop_changes(self) -> Iterator[Change]:
-        """Return the changes that have come, each of them once."""
+        """Remove and yield the buffered changes."""
         while self._unread_changes:
             each = self._unread_changes.popleft()
             # If another program has written no JSON, this call must fail, and not the membership's thread.
@@ -197,7 +212,7 @@ class ChangeFeed(StateFeed):
 
 
 def ensure_copy(membership: GroupMembership, state: str, *, unsafe: bool) -> StateCopy:
-    """Return this process's copy of a state, which may still be empty.
+    """Return this process's local copy of a state, subscribing if needed. It may still be empty.
 
     Raises:
         ClusterError: this process is no member.

@@ -1,4 +1,4 @@
-"""Keys and values of shared states, as etcd takes them."""
+"""Validates and encodes the keys and values of shared states for etcd."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from quaestor_actors.cluster.errors import ClusterError
 from quaestor_actors.cluster.message_content import encode_json
 
 MAX_CHANGE_BYTES = 1_000_000
-"""The maximum size of the values of one change. etcd takes requests of 1.5 MB."""
+"""The maximum total size of the values in one change. etcd accepts requests of up to 1.5 MB."""
 MAX_KEY_BYTES = 512
 MAX_KEYS = 100
 """The maximum number of keys in one change. etcd takes 128, and the peers daemon needs some itself."""
@@ -37,7 +37,7 @@ def validate_state_key(key: str) -> str:
 
 
 def encode_values(values: Mapping[str, object]) -> dict[str, str | None]:
-    """Return values as JSON.
+    """Encode each value of a mapping as JSON text.
 
     Raises:
         TypeError: a value is no JSON.
@@ -47,7 +47,7 @@ def encode_values(values: Mapping[str, object]) -> dict[str, str | None]:
 
 
 def decode_value(text: str, key: str) -> Any:
-    """Return the value of a key from its JSON.
+    """Decode the JSON text that is stored under a key of a shared state.
 
     Raises:
         ClusterError: it is no JSON.

@@ -1,4 +1,4 @@
-"""A term: the time in which this process leads."""
+"""The public API for a term, which is the time in which this process is the leader."""
 
 from __future__ import annotations
 
@@ -15,26 +15,32 @@ if TYPE_CHECKING:
 
 
 class BaseTerm:
-    """The part of `Term` that never waits."""
+    """The base class with the non-blocking methods of `Term`."""
 
     def __init__(self, membership: GroupMembership, lead: TermState) -> None:
-        """Take the term from the membership."""
+        """Wrap the membership's internal state of a term."""
         self._membership = membership
         self._lead = lead
         self._pid = os.getpid()
 
     @property
     def token(self) -> int:
-        """A number that is greater in each term of the group. Other systems can refuse requests with a smaller one."""
+        """The fencing token, a number that grows with each term of the group.
+
+        Other systems can refuse requests with a smaller one.
+        """
         return self._lead.token
 
     @property
     def why_over(self) -> str:
-        """The reason for the end of the term; empty while it holds."""
+        """The reason why the term has ended, or "" while it lasts."""
         return "" if self.holds() else self._lead.stop_reason or "its time is over"
 
     def holds(self) -> bool:
-        """Return whether this process leads in this term, at this moment. Ask again before each step of the work."""
+        """Return whether this process still leads in this term.
+
+        Call this again before each step of the work.
+        """
         return self._lead.holds() and os.getpid() == self._pid
 
     def _check_membership(self) -> None:
@@ -43,15 +49,15 @@ class BaseTerm:
 
 
 class Term(BaseTerm):
-    """A term of this process. When it is over, it stays over."""
+    """One term of this process as leader. Once it has ended, it never becomes valid again."""
 
     def wait(self, timeout_s: float | None = None) -> bool:
-        """Wait, but not longer than the term holds; return whether it still does."""
+        """Wait until the timeout passes or the term ends, and return whether the term still holds."""
         self._membership.wait_until(lambda: not self.holds(), timeout_s)
         return self.holds()
 
     def write(self, key: str, value: str) -> None:
-        """Write a value of the group. etcd refuses it if the term is over, whatever this process believes.
+        """Store a value for the group. etcd refuses the write if the term is over.
 
         Raises:
             NotLeaderError: the term is over; nothing was written.
@@ -61,12 +67,12 @@ class Term(BaseTerm):
         self._membership.ask("write", build_write_fields(self.token, key, value))
 
     def delete(self, key: str) -> None:
-        """Delete a value of the group, like `write`."""
+        """Delete a stored value of the group. This raises the same errors as `write`."""
         self._check_membership()
         self._membership.ask("write", build_write_fields(self.token, key, None))
 
     def state(self, name: str, *, unsafe: bool = False) -> State:
-        """Return a shared state that can be changed only while this term lasts; see `Cluster.state`."""
+        """Return a shared state that can only be changed while this term lasts. See `Cluster.state`."""
         from quaestor_actors.cluster.state import open_state  # noqa: PLC0415 - only few members have states
 
         return open_state(self._membership, name, unsafe=unsafe, token=self.token)

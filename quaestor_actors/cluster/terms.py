@@ -1,4 +1,4 @@
-"""The terms in which this process leads, and the functions of the user that run in them."""
+"""Tracks this process's terms as leader, and the user functions that run in them."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ from math import inf
 from typing import NamedTuple
 
 OVERRUN_EXIT_CODE = 75
-"""The exit code of a process whose work has outlived its term: EX_TEMPFAIL of sysexits.h."""
+"""The exit code of a process whose leader work has outlived its term.
+
+It is EX_TEMPFAIL of sysexits.h.
+"""
 
 _STDERR_FD = 2
 _STDERR_WAIT_MS = 200
@@ -23,36 +26,36 @@ def read_boot_clock() -> float:
 
 
 class LeaderWork(NamedTuple):
-    """A function of the user that runs in a term."""
+    """A user function that is running while this process is the leader."""
 
     worker: int
-    """The thread or task that runs it."""
+    """The id of the thread or task that runs the function."""
     exits: bool
     """Whether the process ends if the function outlives the term."""
 
 
 def describe_work_failure(error: BaseException) -> str:
-    """Return the reason for the end of a term whose work has ended with an error, for people."""
+    """Return a human-readable reason for ending a term whose work has raised an exception."""
     return (
         f"its work has failed: {type(error).__name__}" if isinstance(error, Exception) else "its work was interrupted"
     )
 
 
 class TermState:
-    """A term in which this process leads."""
+    """The token, deadline and running work of one term in which this process is the leader."""
 
     __slots__ = ("exit_at", "stop_reason", "token", "until", "works")
 
     def __init__(self, token: int, until: float) -> None:
-        """Begin the term."""
+        """Store the token and the end time of a new term."""
         self.token = token
         self.until = until
         """The time at which the term ends, unless the daemon extends it."""
         self.stop_reason = ""
-        """The reason why the term's work must stop; empty: it may continue."""
+        """The reason why the term's work must stop, or "" if it may continue."""
         self.works: list[LeaderWork] = []
         self.exit_at = inf
-        """The time at which the process exits if work still runs."""
+        """The time at which the process exits if the term's work is still running."""
 
     def holds(self) -> bool:
         """Return whether the term is still valid at this moment."""
@@ -60,10 +63,13 @@ class TermState:
 
 
 class TermTracker:
-    """All terms of this process. The caller holds the lock of the membership, except for `current_term`."""
+    """Tracks this process's terms as leader, and the work that runs in them.
+
+    The caller must hold the membership's lock, except for `current_term`.
+    """
 
     def __init__(self, group: str, *, margin_s: float, confirm: Callable[[int, str], None]) -> None:
-        """Begin without a term.
+        """Create a tracker that has no term yet.
 
         Args:
             group: the group's name, for the message when the process exits.
@@ -78,27 +84,27 @@ class TermTracker:
         self._latest_term: TermState | None = None
         """The current term, or else the last one."""
         self._previous_terms: list[TermState] = []
-        """The earlier terms whose work still runs."""
+        """The earlier terms whose work is still running."""
 
     @property
     def current_term(self) -> TermState | None:
-        """The current term; None: this process does not lead."""
+        """The current term, or None if this process does not lead."""
         last = self._latest_term
         return last if last is not None and last.holds() else None
 
     @property
     def token(self) -> int:
-        """The token of the current term, or of the last one; 0: there was none."""
+        """The token of the current or last term, or 0 if there was none."""
         return 0 if self._latest_term is None else self._latest_term.token
 
     @property
     def stop_reason(self) -> str:
-        """The reason why the current or last term was asked to stop; empty: it was not."""
+        """The reason why the current or last term was asked to stop, or "" if it was not."""
         return "" if self._latest_term is None else self._latest_term.stop_reason
 
     @property
     def is_working(self) -> bool:
-        """Whether work runs in a term whose time is not over."""
+        """Whether a user function is running in a term that has not expired."""
         return (
             self._latest_term is not None
             and bool(self._latest_term.works)
@@ -106,19 +112,22 @@ class TermTracker:
         )
 
     def find_worker_term(self, worker: int) -> TermState | None:
-        """Return the unexpired term whose work a thread or task runs, if there is one."""
+        """Return the unexpired term in which a thread or task runs leader work, or None."""
         last = self._latest_term
         if last is None or read_boot_clock() >= last.until or all(work.worker != worker for work in last.works):
             return None
         return last
 
     def runs_work(self, worker: int) -> bool:
-        """Return whether a thread or task runs work."""
+        """Return whether a thread or task is running leader work in any term."""
         terms = self._previous_terms if self._latest_term is None else (*self._previous_terms, self._latest_term)
         return any(work.worker == worker for term in terms for work in term.works)
 
     def update_term(self, token: int | None, until: float) -> None:
-        """Apply what the daemon says: this process leads in a term until a time, or does not lead."""
+        """Begin, extend or end the current term according to the daemon's report.
+
+        The report has a token and an end time, or no token if this process does not lead.
+        """
         last = self._latest_term
         if last is not None and last.token == token:
             if read_boot_clock() < last.until:
@@ -148,7 +157,10 @@ class TermTracker:
             self._confirm_if_stopped()
 
     def end_work(self, lead: TermState, work: LeaderWork, failure: str) -> None:
-        """Record that a function has ended. After a failure, another member is to lead."""
+        """Record that a user function has ended its work in a term.
+
+        If it has failed, another member is to lead.
+        """
         lead.works.remove(work)
         if self._latest_term is not None and self._latest_term.token == lead.token:
             if failure:
@@ -156,11 +168,14 @@ class TermTracker:
             self._confirm_if_stopped()
 
     def find_answer_deadline(self, lead: TermState) -> float:
-        """Return until when the work of a term may wait for the daemon. If asked to end, it has no time afterwards."""
+        """Return the time until which a term's work may wait for an answer from the daemon.
+
+        Work that was asked to stop has no time left after the term, so its deadline is earlier.
+        """
         return lead.until - self._margin_s if lead.stop_reason else lead.until
 
     def enforce_deadlines(self, now: float) -> float:
-        """Check for terms that have ended, and return when the next check is due.
+        """Exit the process if work has outlived its term, and return when the next check is due.
 
         If work does not end soon after its term, the process ends: another member is about to lead.
         """

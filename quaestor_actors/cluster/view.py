@@ -1,4 +1,4 @@
-"""The group as this process sees it, and the events between two views."""
+"""This process's view of its group, and the events that result from comparing two views."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _DEFAULT_REASON = "this process had lost its connection meanwhile"
 
 
 class MembershipView(NamedTuple):
-    """The group, as far as it is known."""
+    """The members and the leader of the group, as far as this process knows them."""
 
     peers: Mapping[str, Peer]
     """The members, by identifier."""
@@ -27,7 +27,7 @@ EMPTY_VIEW = MembershipView({})
 
 
 def build_view(peers: Mapping[str, Peer], leader: str | None) -> MembershipView:
-    """Return the view with these members and the leader with this identifier."""
+    """Build a view of the group from its members and the leader's identifier."""
     found = {name: with_leader_flag(peer, is_leader=name == leader) for name, peer in peers.items()}
     if leader is None:
         return MembershipView(found)

@@ -1,4 +1,4 @@
-"""Middleware for web servers: requests that only the leader may answer are sent on to it."""
+"""WSGI and ASGI middleware that redirects leader-only requests to the leader."""
 
 from __future__ import annotations
 
@@ -17,18 +17,24 @@ from quaestor_actors.cluster.peer import Peer
 RETRY_AFTER_S = 1
 
 Redirect = Callable[[Peer, str], str | None]
-"""A function from the leader and the request's path with query to the leader's URL; None: it has none."""
+"""A function that builds the redirect URL from the leader and the request's path and query.
+
+It returns None if the leader has no such URL.
+"""
 
 Scope = Mapping[str, Any]
 Send = Callable[[dict[str, Any]], Awaitable[None]]
 
 _DENIAL_EXTENSION = "websocket.http.response"
-"""The extension of ASGI with which a websocket's request gets a whole answer."""
+"""The name of the ASGI extension for refusing a websocket with a full HTTP response."""
 _PATH_SAFE_CHARACTERS = "/!$&'()*+,;=:@"
 """The characters besides letters and digits that a path may have unquoted, by RFC 3986."""
 _URL_SAFE_CHARACTERS = "".join(map(chr, range(0x21, 0x7F)))
 _ORIGIN = re.compile(r"\A[a-zA-Z][a-zA-Z0-9+.-]*://[^/]*")
-"""The scheme and host that some servers leave in the path if a request names a whole URL (RFC 9112, 3.2.2)."""
+"""The pattern of a scheme and host at the start of a path.
+
+Some servers leave them there if a request names a whole URL (RFC 9112, 3.2.2).
+"""
 _READ_BYTES = 65_536
 
 
@@ -40,7 +46,7 @@ def LeaderOnly(  # noqa: N802 - it stands for one of two classes, as `app` needs
     address: str = "http",
     redirect: Redirect | None = None,
 ) -> Any:
-    """Return an application that answers some paths only while this process leads.
+    """Wrap a web application so that it serves the given paths only while this process leads.
 
     Otherwise it answers 307 with the leader's own address, or 503 with Retry-After while no member leads. It is a WSGI
     or an ASGI application, like the one that it gets.
@@ -57,7 +63,10 @@ def LeaderOnly(  # noqa: N802 - it stands for one of two classes, as `app` needs
 
 
 def _is_asgi(app: Any) -> bool:
-    """Return whether an application is asynchronous, or needs the three arguments of ASGI; WSGI has two."""
+    """Return whether an application is ASGI rather than WSGI.
+
+    It is if it is asynchronous, or needs the three arguments of ASGI. WSGI has two.
+    """
     is_object = not (inspect.isroutine(app) or inspect.isclass(app) or isinstance(app, partial))
     # Ask the object, not its class: Sentry's middleware chooses its method when it is made.
     call = app.__call__ if is_object and callable(app) else app
@@ -69,7 +78,10 @@ def _is_asgi(app: Any) -> bool:
 
 
 def _accepts_arguments(call: Callable[..., Any], count: int) -> bool:
-    """Return whether a callable is known to take `count` arguments; compiled code may have no signature."""
+    """Return whether a callable is known to accept `count` arguments.
+
+    Compiled code may have no signature.
+    """
     try:
         inspect.signature(call, follow_wrapped=False).bind(*range(count))
     except (TypeError, ValueError):
@@ -100,7 +112,7 @@ class _LeaderOnlyRule:
     def decide_response(
         self, path: str, roots: Sequence[str], target: Callable[[], str], scheme: str
     ) -> _HttpResponse | None:
-        """Return the answer to a request; None: the application answers.
+        """Return a redirect or refusal for a request, or None if the application may handle it.
 
         Args:
             path: the path of the request, decoded, as the application gets it.
@@ -122,7 +134,7 @@ class _LeaderOnlyRule:
         return _HttpResponse(307, "Temporary Redirect", {"Location": url}, f"the leader is at {url}")
 
     def _is_for_leader(self, path: str, roots: Sequence[str]) -> bool:
-        """Return whether any framework could route a path to one of the leader's.
+        """Return whether any web framework could route a request's path to a leader-only path.
 
         They differ, and the one behind this guard is unknown. Sending the leader an extra request is harmless, but a
         follower must never answer one of the leader's.
@@ -152,7 +164,7 @@ class _LeaderOnlyRule:
 
 
 def _parse_path(path: str) -> str:
-    """Return the path that Quart finds in a request that names a URL."""
+    """Return the path part of a request target that may be a whole URL, as the Quart framework does."""
     try:
         return path if path.startswith("/") else urlparse(path).path
     except ValueError:
@@ -173,7 +185,10 @@ def _build_unavailable_response(text: str) -> _HttpResponse:
 
 
 def _quote_target(path: str, query: str) -> str:
-    """Return path and query as in a URL. Characters beyond ASCII stand for bytes, as servers read them."""
+    """Return a path and a query, percent-encoded for a URL.
+
+    Characters beyond ASCII stand for bytes, as servers read them.
+    """
     whole = _ORIGIN.sub("", path) + (f"?{query}" if query else "")
     return quote(f"{'' if whole.startswith('/') else '/'}{whole}".encode("latin-1"), safe=_URL_SAFE_CHARACTERS)
 
@@ -205,7 +220,10 @@ def _build_wsgi_target(environ: Mapping[str, Any]) -> str:
 
 
 def _drain_body(environ: Mapping[str, Any]) -> None:
-    """Read the body of a request. If the server closed the connection before, the client could miss the answer."""
+    """Read and discard the body of a request.
+
+    If the server closed the connection before that, the client could miss the response.
+    """
     body, is_whole = environ["wsgi.input"], environ.get("wsgi.input_terminated", False)
     length = str(environ.get("CONTENT_LENGTH", ""))
     left = int(length) if length.isdecimal() else 0

@@ -1,4 +1,4 @@
-"""Loads YAML files into frozen specifications, or reports their errors with file and line."""
+"""Loads the YAML configuration into immutable objects, and reports errors with file and line."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads `actors` of `clusterConfig`: the user's classes, their hosts and their restart rules."""
+"""Reads the `actors` section of `clusterConfig`: the user's classes, their hosts and their restart rules."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def read_actors(
     links: Mapping[str, str],
     report: ConfigReport,
 ) -> tuple[ActorSpec, ...]:
-    """Return the actors of a cluster; report their errors.
+    """Return the specifications of the user's actors in `clusterConfig`, and report their errors.
 
     If an actor may run on this host, its class is imported as a test, and the capabilities that the class requires are
     added.
@@ -139,7 +139,7 @@ def _read_actor_hosts(
 def _check_requirements(
     spec: ActorSpec, section: ConfigSection[ActorKeys], hosts: ConfiguredHosts, report: ConfigReport
 ) -> None:
-    """Report capabilities that no host has, and named hosts without a required capability."""
+    """Report required capabilities that no host has, and an actor's hosts that miss one of them."""
     if not hosts.is_complete or not hosts.specs or section.invalid_keys & {"hosts", "requires"}:
         return
     entry = section.entries.get("requires")
@@ -182,7 +182,10 @@ def _may_run_on_this_host(spec: ActorSpec, hosts: ConfiguredHosts) -> bool:
 def _with_class_requirements(
     spec: ActorSpec, section: ConfigSection[ActorKeys], hosts: ConfiguredHosts, report: ConfigReport
 ) -> ActorSpec:
-    """Add the capabilities that the class of an actor requires; report a class that cannot be used."""
+    """Return an actor's specification with the capabilities added that its class requires.
+
+    A class that cannot be used is reported.
+    """
     place = section.locate_key("class")
     own = _test_import_class(spec, place, report)
     if not hosts.specs:
@@ -199,7 +202,10 @@ def _with_class_requirements(
 
 
 def _test_import_class(spec: ActorSpec, place: PlaceInFile, report: ConfigReport) -> tuple[str, ...]:
-    """Load a class in a separate process, because it is the user's code; return the capabilities that it requires."""
+    """Import an actor's class as a test, and return the capabilities that the class requires.
+
+    The import runs in a separate process, because the class is the user's code.
+    """
     # The actor does not load classes from the current directory, either.
     command = running_code.build_module_command("quaestor_actors.adapters.actor_class")
     request = {

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 def assign_agents_to_hosts(
     agents: Iterable[AgentSection], hosts: ConfiguredHosts, report: ConfigReport
 ) -> tuple[AgentSection, ...]:
-    """Return the agents with the values that depend on the hosts: where they run, their number and their address."""
+    """Return the agents with their hosts, process count and address resolved for this host."""
     agents = tuple(agents)
     types = {agent.agent_type for agent in agents}
     if not hosts.is_given:
@@ -70,7 +70,7 @@ def _apply_pinned_hosts(agent: AgentSection, hosts: ConfiguredHosts, report: Con
 def resolve_host_names(
     entry: KeyEntry, names: tuple[str, ...], hosts: ConfiguredHosts, report: ConfigReport
 ) -> tuple[str, ...]:
-    """Return hosts in the spelling of `clusterConfig`; report unknown and repeated ones."""
+    """Return host names as `clusterConfig` spells them, and report unknown and repeated names."""
     known: dict[str, None] = {}
     for at, name in enumerate(names):
         host = hosts.find_host(name)
@@ -126,7 +126,10 @@ def _apply_floating(
 
 
 def _with_own_address(agent: AgentSection, hosts: ConfiguredHosts) -> AgentSection:
-    """Give this host's address to an agent without `hostName` that other hosts must find."""
+    """Return the agent with this host's address as its `hostName`, if it has none and needs one.
+
+    An agent needs one if other hosts must find it.
+    """
     section = agent.section
     is_own_given = "hostName" in section.entries.keys() | section.invalid_keys
     if hosts.own_host is None or is_own_given or not (is_registered(agent) or agent.is_builtin_balancer):
@@ -135,7 +138,10 @@ def _with_own_address(agent: AgentSection, hosts: ConfiguredHosts) -> AgentSecti
 
 
 def _apply_etcd_hosts(agent: AgentSection, hosts: ConfiguredHosts, report: ConfigReport) -> AgentSection:
-    """Replace the names of hosts by their addresses; set no members where this host does not run etcd."""
+    """Return the etcd agent with the names in its `hosts` replaced by addresses.
+
+    Its process count is 0 if this host does not run etcd.
+    """
     section, keys = agent.section, agent.section.keys
     if "floating" in section.entries:
         message = "etcd cannot float, as its data stay on their host; name its hosts, and remove this"

@@ -1,4 +1,4 @@
-"""Turns the keys of an agent into its specification."""
+"""Builds an `AgentSpec` from an agent's keys in the configuration file."""
 
 from __future__ import annotations
 
@@ -48,16 +48,16 @@ def build_agent_spec(
     depends_on: tuple[tuple[str, Condition], ...] = (),
     tls: ClientTls | None = None,
 ) -> AgentSpec:
-    """Return the specification of an agent that has no errors.
+    """Build the specification of an agent from its validated configuration keys.
 
     Args:
         agent: the agent as the file gives it.
         process_count: the number of members.
         environ: the environment of this process.
-        executable: the program of the members; None: the cluster does not start them.
-        working_directory: absolute path; None: the current directory.
+        executable: the program of the members, or None if the cluster does not start them.
+        working_directory: an absolute path, or None for the current directory.
         depends_on: the types of the agents that must start before this one, each with its condition.
-        tls: the certificates for connections to members; None: the system's roots.
+        tls: the certificates for connections to members, or None for the system's roots.
     """
     keys = agent.section.keys
     is_job = keys.schedule is not None
@@ -93,7 +93,7 @@ def build_agent_spec(
 
 
 def _build_probe_spec(keys: AgentKeys, *, environ: Mapping[str, str]) -> ProbeSpec:
-    """Return the health check of an agent's members.
+    """Build the settings of the health check for an agent's members.
 
     Args:
         keys: the keys of the agent.
@@ -115,7 +115,9 @@ def _build_restart_spec(keys: AgentKeys) -> RestartSpec:
 
 
 def with_release(spec: AgentSpec, directory: Path, links: Mapping[str, str], *, is_one_off: bool) -> AgentSpec:
-    """Return the specification with its release: the target of the link to its program, directory or files.
+    """Return an agent's specification with the release directory that its symlinked paths point to.
+
+    The release is the target of the link that leads to the agent's program, directory or files.
 
     Args:
         spec: the specification of the agent.
@@ -135,7 +137,7 @@ def with_release(spec: AgentSpec, directory: Path, links: Mapping[str, str], *, 
 
 
 def _list_argument_files(spec: AgentSpec, directory: Path, links: Mapping[str, str]) -> Iterator[str]:
-    """Yield the files among the arguments, such as the script of an interpreter."""
+    """Yield the existing files that an agent's arguments name, such as an interpreter's script."""
     start = Path(spec.working_directory or directory)
     for word in shlex.split(spec.arguments):
         # Of `--config=app.toml` the value counts.

@@ -1,4 +1,4 @@
-"""Reads the address of the HTTP API, and checks its certificate and its file of tokens."""
+"""Reads the HTTP API's address from the configuration, and checks its certificate and tokens file."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 def read_api(
     cluster: ConfigSection[ClusterKeys], *, names: Sequence[str], directory: Path, report: ConfigReport
 ) -> tuple[ApiSpec | None, tuple[PortClaim, ...]]:
-    """Return the specification of the API and the claim on its port; report its errors.
+    """Return the HTTP API's specification and the port that it needs, and report errors in `api`.
 
     Args:
         cluster: the keys of `clusterConfig`.
@@ -54,7 +54,10 @@ def read_api(
 def _check_tokens_file(
     section: ConfigSection[ApiKeys], names: Sequence[str], directory: Path, report: ConfigReport
 ) -> str | None:
-    """Return the absolute path of the tokens file, or None if none is configured. Report an unusable file."""
+    """Validate the API's tokens file and return its absolute path, or None if none is configured.
+
+    An unusable file is reported.
+    """
     if section.keys.tokens_file is None:
         return None
     path, place = make_absolute(directory / section.keys.tokens_file), section.locate_key("tokensFile")

@@ -1,4 +1,4 @@
-"""Loads quaestor.loadbalancer.config.yml: the balancer, and external services for it to balance."""
+"""Loads quaestor.loadbalancer.config.yml, which configures the balancer and external services."""
 
 from __future__ import annotations
 
@@ -72,7 +72,10 @@ _SERVICE_KEYS = frozenset(
         *ETCD_CLIENT_KEYS,
     }
 )
-"""Keys of an agent that locate its services. The other keys concern its processes and their health checks."""
+"""The keys of an agent that say where its services are and how to connect to them.
+
+The other keys concern its processes and their health checks.
+"""
 
 _PROBE_KEYS = frozenset(
     {
@@ -90,38 +93,44 @@ _PROBE_KEYS = frozenset(
 _BUILTIN_RANKINGS = frozenset({"least_loaded", "original"})
 
 _NO_MODULE_EXIT_CODE = 3
-"""Exit code of `adapters.balancing.ranking_plugin` when the module of a ranking is missing."""
+"""The exit code of `adapters.balancing.ranking_plugin` when it cannot find the plugin's module."""
 
 _RANKING_TEST_TIMEOUT_S = 10.0
-"""The seconds allowed for importing and testing a ranking; longer than any import should take."""
+"""The seconds allowed for importing and testing a user's ranking plugin.
+
+No import should take that long.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BalancerFile:
-    """The contents of the load balancer's file."""
+    """The parsed contents of the load balancer's configuration file."""
 
     given_keys: frozenset[str]
-    """The keys of `loadBalancerConfig` in the file."""
+    """The keys that the file sets in `loadBalancerConfig`."""
     invalid_keys: frozenset[str]
-    """The keys that have an error."""
+    """The keys of `loadBalancerConfig` whose values are invalid."""
     spec: BalancerSpec
     """The balancer's specification, with the default for every key that has an error."""
     worker_claims: tuple[PortClaim, ...]
-    """The addresses of the file's `Worker` agents."""
+    """The host names and ports that the file's `Worker` agents listen on."""
     stores: tuple[tuple[PlaceInFile, StoreSpec], ...]
-    """The etcds that may hold the registry, each with its place, in file order."""
+    """The etcd clusters that may hold the registry, each with its position in the file, in file order."""
     metrics: MetricsSpec | None
     """The metrics settings. Only a balancer that runs alone uses them."""
     metrics_place: PlaceInFile
     service_places: Mapping[str, PlaceInFile]
-    """The place of each name in `services`."""
+    """The position in the file of each service name under `services`."""
     agents: tuple[AgentSection, ...]
 
 
 def read_balancer_file(
     file: Path, files: ConfigFiles, *, report: ConfigReport, environ: Mapping[str, str]
 ) -> BalancerFile | None:
-    """Read one of the files as far as possible and report its errors. Return None if it has no usable document."""
+    """Read the balancer's file and report its errors, or return None if it has no usable YAML.
+
+    A file with errors is read as far as possible.
+    """
     root = files.load_resolved_document(file, report, environ=environ)
     if root is None:
         return None
@@ -149,7 +158,7 @@ def read_balancer(
     report: ConfigReport,
     environ: Mapping[str, str],
 ) -> BalancerFile:
-    """Read `loadBalancerConfig`; report its errors.
+    """Read the `loadBalancerConfig` section, and report its errors.
 
     Args:
         section: the keys of `loadBalancerConfig`.
@@ -241,7 +250,10 @@ def _check_mutual_tls(section: ConfigSection[LoadBalancerKeys], report: ConfigRe
 
 
 def _check_ranking(section: ConfigSection[LoadBalancerKeys], report: ConfigReport) -> None:
-    """Test a user's ranking in a separate process, because it runs the user's code."""
+    """Test the user's ranking plugin in a separate process, and report if it fails.
+
+    The process is separate because it runs the user's code.
+    """
     if "ranking" in section.invalid_keys or section.keys.ranking in _BUILTIN_RANKINGS:
         return
     place = section.locate_key("ranking")
@@ -277,7 +289,10 @@ def _check_ranking(section: ConfigSection[LoadBalancerKeys], report: ConfigRepor
 
 
 def _check_agent(agent: AgentSection, report: ConfigReport, *, is_cluster_file: bool) -> None:
-    """Report an agent's errors. With `is_cluster_file`, a cluster shares the file and may use the other keys."""
+    """Report the errors of an agent in the balancer's file, and warn of keys without effect.
+
+    With `is_cluster_file`, a cluster shares the file and may use the other keys.
+    """
     section = agent.section
     if "processCount" in section.entries:
         check_port_count(agent, report)
@@ -324,7 +339,9 @@ def _build_service_spec(agent: AgentSection, *, tls: ClientTls, environ: Mapping
 def load_balancer(
     directory: Path, *, environ: Mapping[str, str], is_tolerant: bool = False, previous: Configuration | None = None
 ) -> LoadedCluster:
-    """Load a balancer that runs alone: a cluster without members, for external services.
+    """Load the configuration of a standalone balancer, which serves external services only.
+
+    The result is a cluster without members.
 
     Args:
         directory: the directory of the file.

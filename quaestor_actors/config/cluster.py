@@ -98,22 +98,25 @@ _BALANCER_AGENT_KEYS = frozenset(
         "schedule",
     }
 )
-"""Keys of an agent that have an effect on the built-in balancer, or at least agree with what it does."""
+"""The keys that the built-in balancer's agent may set without a "has no effect" warning.
+
+They have an effect on the balancer, or at least agree with what it does.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _ClusterLoadContext:
-    """The values that all agents of a cluster share."""
+    """The cluster-wide values that are needed to load each agent's configuration."""
 
     cluster: str
     """The name of the cluster."""
     hosts: ConfiguredHosts
     ca_file: str | None
-    """Absolute path of the trusted certificates, for agents that name none."""
+    """The absolute path of the default CA certificate file, for agents that name none."""
     directory: Path
-    """The directory in which relative paths start."""
+    """The directory against which relative paths in the configuration are resolved."""
     links: Mapping[str, str]
-    """The symbolic links in the path of that directory, each with its target."""
+    """The target of each symbolic link in the path of the configuration directory."""
     environ: Mapping[str, str]
     """The environment of this process."""
     env_files: EnvFiles
@@ -122,7 +125,7 @@ class _ClusterLoadContext:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _BuiltinBalancer:
-    """The built-in balancer, and its own file."""
+    """The configuration of a cluster's built-in balancer, from its agent and from its own file."""
 
     agent: AgentSection
     file: Path
@@ -131,7 +134,7 @@ class _BuiltinBalancer:
     """The report that collects the errors of the balancer's own file."""
     spec: BalancerSpec
     stores: tuple[tuple[PlaceInFile, StoreSpec], ...]
-    """The etcds in the balancer's own file, each with its place in the file."""
+    """The etcd clusters that the balancer's own file names, each with its position in the file."""
 
 
 def load_cluster(
@@ -143,14 +146,16 @@ def load_cluster(
     previous: Configuration | None = None,
     find_in_force: Callable[[str], Configuration | None] | None = None,
 ) -> LoadedCluster:
-    """Load a cluster, and the file of its balancer if it has a `LoadBalancer` agent without an executable.
+    """Load a cluster's configuration for one host, including the file of the built-in balancer.
+
+    The balancer's file is read if the cluster has a `LoadBalancer` agent without an executable.
 
     The specification is that of one host. It leaves out agents that are pinned to other hosts.
 
     Args:
         directory: the directory of the files.
         environ: the environment of this process, with PATH, the cookie and the switch that turns health checks off.
-        host: the name of this host, if the cluster has several; None: find it by the addresses of this machine.
+        host: the name of this host, if the cluster has several, or None to find it by the addresses of this machine.
         is_tolerant: run the parts that can run. Something that this machine lacks for one part is then only a warning.
         previous: load this configuration, whatever is in the directory now.
         find_in_force: returns the configuration in force of a cluster, for files that do not answer.
@@ -237,7 +242,10 @@ def load_cluster(
 
 
 def _compute_files_digest(files: ConfigFiles, read_files: list[Path]) -> str:
-    """Return the digest of the files as they are written: the values of their variables may differ between hosts."""
+    """Return the digest of the configuration files before their variables are expanded.
+
+    The values of the variables may differ between hosts.
+    """
     root, *others = (files.raw_documents[file] for file in read_files)
     # The errors of this file are in the report already.
     leading = None if root is None else translate_original_keys(root, ConfigReport(file=""), starts_agents=True)
@@ -284,7 +292,7 @@ def _read_balancer_config(
     context: _ClusterLoadContext,
     report: ConfigReport,
 ) -> BalancerFile | None:
-    """Read the balancer's own file; without one, read `loadBalancerConfig` in the cluster's file.
+    """Read the balancer's settings from its own file, or else from the cluster's `loadBalancerConfig`.
 
     Args:
         file: the path of the balancer's own file.
@@ -372,7 +380,10 @@ def _contradicts_file_port(port: int, file: BalancerFile) -> bool:
 
 
 def _build_balancer_spec(agent: AgentSection, file: BalancerFile | None, ca_file: str | None) -> BalancerSpec:
-    """Return the balancer's specification, from its own file, else from the agent, else from the defaults."""
+    """Build the built-in balancer's specification.
+
+    Each value comes from the balancer's own file, or else from its agent, or else from the defaults.
+    """
     keys = agent.section.keys
     spec, given = (BalancerSpec(), frozenset[str]()) if file is None else (file.spec, file.given_keys)
     if "port" not in given and keys.ports:
@@ -383,7 +394,10 @@ def _build_balancer_spec(agent: AgentSection, file: BalancerFile | None, ca_file
 
 
 def _find_own_etcd_host(etcd: EtcdAgent | None, hosts: ConfiguredHosts) -> str | None:
-    """Return this machine's name in the list of etcd's hosts; None: there is none, or `clusterConfig` has hosts."""
+    """Return this machine's name in the `hosts` of an etcd that runs on several machines.
+
+    Return None if there is no such name, or if `clusterConfig` has hosts.
+    """
     return None if hosts.is_given or etcd is None or not etcd.has_multiple_hosts else etcd.host_name
 
 
@@ -453,7 +467,7 @@ def _check_and_build_agent_spec(
     *,
     is_one_off: bool,
 ) -> AgentSpec:
-    """Return the specification of an agent; report everything that this machine lacks for it."""
+    """Build an agent's specification, and report its missing prerequisites on this machine."""
     report, environ, directory = context.report, context.environ, context.directory
     count = agent.section.keys.process_count
     if agent.is_builtin_balancer:
@@ -499,7 +513,7 @@ def _build_store_specs(
     balancer: _BuiltinBalancer | None,
     context: _ClusterLoadContext,
 ) -> tuple[StoreSpec, ...]:
-    """Return the cluster's own store, else the stores of the balancer's file."""
+    """Return the connection settings of the cluster's etcd, or else of those in the balancer's file."""
     if etcd is None:
         return () if balancer is None else tuple(store for _, store in balancer.stores)
     tls = next(spec.tls for spec in specs if spec.agent_type == KEY_VALUE_STORE)
@@ -514,7 +528,10 @@ def _build_store_specs(
 def _with_host_settings(
     spec: ClusterSpec, section: ConfigSection[ClusterKeys], context: _ClusterLoadContext
 ) -> ClusterSpec:
-    """Add the hosts, networks and cookie to the specification; report a cookie that is missing or unusable."""
+    """Return the cluster's specification with its hosts, allowed networks and cookie file added.
+
+    A cookie that is missing or unusable is reported.
+    """
     hosts = context.hosts
     if not hosts.is_given:
         return spec

@@ -1,4 +1,4 @@
-"""The difference between the files of two configurations, line by line, with masks over values that may be secrets."""
+"""Computes a line diff of the files of two configurations, and masks values that may be secrets."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _CONTEXT_LINES: Final = 3
 
 
 def diff_configurations(old: Configuration, new: Configuration) -> tuple[str, ...]:
-    """Return the lines of a unified diff; none if the files have the same lines.
+    """Return the lines of a unified diff of two configurations, which is empty if their lines match.
 
     Files are compared by name, as a configuration may have moved to another directory.
     """
@@ -73,7 +73,10 @@ def _split_and_mask_lines(content: bytes) -> tuple[list[str], list[str]]:
 
 
 def _find_secret_nodes(node: yaml.Node, *, is_under_secret_key: bool = False) -> Iterator[yaml.Node]:
-    """Yield the values that have the name of a secret, and texts of several lines with a secret inside."""
+    """Yield the YAML values that may be secrets, and so must be masked.
+
+    They are those under a key that is named like a secret, and multi-line texts with a secret inside.
+    """
     if isinstance(node, yaml.MappingNode):
         for key, value in node.value:
             is_named = isinstance(key, yaml.ScalarNode) and is_secret(key.value)
@@ -86,7 +89,7 @@ def _find_secret_nodes(node: yaml.Node, *, is_under_secret_key: bool = False) ->
 
 
 def _mask_value(lines: list[str], node: yaml.Node) -> None:
-    """Put a mask over a value. The number of lines stays the same."""
+    """Overwrite a YAML value in `lines` with the mask, without changing the number of lines."""
     start, end = node.start_mark, node.end_mark
     if start.line == end.line:
         lines[start.line] = lines[start.line][: start.column] + MASK + lines[start.line][end.column :]

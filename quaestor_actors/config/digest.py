@@ -18,18 +18,23 @@ if TYPE_CHECKING:
     from quaestor_actors.config.yaml.values import Value
 
 _DIGEST_LENGTH: Final = 12
-"""The hex digits of a digest: enough to tell apart all configurations that one cluster will ever have."""
+"""The number of hex digits in a configuration's digest.
+
+That is enough to tell apart all configurations that one cluster will ever have.
+"""
 
 _BOOLEAN_KEYS: Final = frozenset(
     key.name.lower() for kind in KEY_SECTIONS for key in kind.list_keys() if isinstance(key.default, bool)
 )
 
 _USER_MAPPING_KEYS: Final = frozenset({"environmentvariables", "settings"})
-"""Keys whose mappings have names of the user's choice."""
+"""The configuration keys that hold mappings in which the user chooses the names."""
 
 
 def compute_config_digest(documents: Iterable[yaml.Node]) -> str:
-    """Return a digest of the values in documents. Comments, spaces, the order of keys and spellings do not count.
+    """Return a hash of the values in YAML documents, regardless of how they are formatted.
+
+    Comments, spaces, the order of keys and spellings do not count.
 
     Documents may hold secrets. One digest covers all values at once, so a single secret cannot be guessed from it.
     """
@@ -38,7 +43,10 @@ def compute_config_digest(documents: Iterable[yaml.Node]) -> str:
 
 
 def _normalize_value(value: Value, key: str = "", *, is_in_user_mapping: bool = False) -> Value:
-    """Return a value in its canonical spelling, which is the one that earlier versions digest unchanged."""
+    """Return a configuration value in canonical form, so that equal values get the same digest.
+
+    The canonical spelling is the one that earlier versions digest unchanged.
+    """
     match value:
         case dict():
             is_in_user_mapping = is_in_user_mapping or key in _USER_MAPPING_KEYS
@@ -58,5 +66,8 @@ def _normalize_value(value: Value, key: str = "", *, is_in_user_mapping: bool = 
 
 
 def _with_composed_accents(text: str) -> str:
-    """Return text with each accented letter as one character; macOS writes two."""
+    """Return text in Unicode form NFC, which joins each accent with its base character.
+
+    macOS writes them as two characters.
+    """
     return unicodedata.normalize("NFC", text)

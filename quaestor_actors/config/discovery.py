@@ -1,4 +1,4 @@
-"""Reads where clients without our SDK find the services: by xDS and by DNS."""
+"""Reads the settings of the xDS and DNS servers, by which clients without our SDK find services."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 def read_xds(
     section: ConfigSection[LoadBalancerKeys], report: ConfigReport
 ) -> tuple[XdsSpec | None, tuple[PortClaim, ...]]:
-    """Return the port of the control plane and the claim on it; report its errors."""
+    """Return the xDS server's specification and the port that it needs, and report errors in `xds`."""
     inner = read_server_section(section, "xds", XdsKeys, report, port=18000, package="xds-protos")
     if inner is None or inner.keys.port is None:
         return None, ()
@@ -31,7 +31,7 @@ def read_xds(
 def read_dns(
     section: ConfigSection[LoadBalancerKeys], report: ConfigReport
 ) -> tuple[DnsSpec | None, tuple[PortClaim, ...]]:
-    """Return the address of the DNS server and the claim on its port; report its errors."""
+    """Return the DNS server's specification and the port that it needs, and report errors in `dns`."""
     inner = read_server_section(section, "dns", DnsKeys, report, port=5353, package="dnspython")
     if inner is None or inner.keys.port is None:
         return None, ()

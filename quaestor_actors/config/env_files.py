@@ -1,4 +1,7 @@
-"""`envFile`: private files with variables for an agent's members. No message shows any text of these files."""
+"""Reads the private `envFile` files, which hold environment variables for an agent's members.
+
+No message shows any text of these files.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,10 @@ if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport
 
 MAX_ENV_FILE_BYTES: Final = 128 * 1024
-"""The size limit of a file. Linux starts no process with a longer variable; see MAX_ARG_STRLEN in execve(2)."""
+"""The maximum size of an `envFile` in bytes.
+
+Linux starts no process with a longer variable; see MAX_ARG_STRLEN in execve(2).
+"""
 
 _NAME_PATTERN: Final = re.compile(r"[A-Za-z_][\w.-]*", re.ASCII)
 _REFERENCE_PATTERN: Final = re.compile(r"\$\{[A-Za-z_]\w*(?::?-[^}]*)?\}", re.ASCII)
@@ -35,15 +41,18 @@ _SINGLE_QUOTED_PATTERN: Final = re.compile(r"[^=]*=\s*'")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentSecrets:
-    """The variables from the `envFile`s of an agent."""
+    """The environment variables that were read from an agent's `envFile` files."""
 
     variables: tuple[tuple[str, str], ...] = ()
-    """The variables, sorted by name, so that their order in the files is no reason to replace a member."""
+    """The names and values of the environment variables, sorted by name.
+
+    They are sorted so that their order in the files is no reason to replace a member.
+    """
     missing_file: str | None = None
 
 
 class EnvFiles:
-    """The `envFile`s of one configuration. Each is read once, however many agents name it."""
+    """Reads the `envFile` files of one configuration, each only once however many agents name it."""
 
     def __init__(self, files: ConfigFiles, report: ConfigReport) -> None:
         """Start with an empty cache; files are read on demand."""
@@ -52,7 +61,10 @@ class EnvFiles:
         self._variables_by_path: dict[str, dict[str, str]] = {}
 
     def read_agent_secrets(self, agent: AgentSection) -> AgentSecrets:
-        """Return the variables of an agent's files, and report errors. Of two with the same name, the later wins."""
+        """Return the environment variables from an agent's `envFile` files, and report their errors.
+
+        Of two variables with the same name, the later one wins.
+        """
         section = agent.section
         variables: dict[str, str] = {}
         missing = None
@@ -130,7 +142,10 @@ def _parse_variables(content: bytes, report: ConfigReport) -> dict[str, str]:
 
 
 def _decode_env_file(content: bytes, report: ConfigReport) -> str:
-    """Return the text of a file. Bytes that are not UTF-8 reach the members as they are."""
+    """Decode the bytes of an `envFile` to text.
+
+    Bytes that are not UTF-8 reach the members unchanged.
+    """
     try:
         text = decode_bytes(content)
     except UnicodeError as error:

@@ -1,4 +1,4 @@
-"""Finds the data directory of a cluster's etcd, and notices a configuration that would leave its data behind."""
+"""Finds the data directory of a cluster's etcd, and warns if etcd would not find its existing data."""
 
 from __future__ import annotations
 
@@ -27,11 +27,13 @@ class EtcdDataLocator:
 
     cluster: str
     directory: Path
-    """The directory in which relative paths start."""
+    """The directory against which relative paths in the configuration are resolved."""
     environ: Mapping[str, str]
 
     def find_data_directory(self, agent: AgentSection, port: int) -> Path | None:
-        """Return the data directory of an etcd with derived arguments; None: this user has no home for the default.
+        """Return the data directory of an etcd whose command line quaestor generates.
+
+        Return None if the default is needed and this user has no home directory.
 
         The default is not among the files of a run, because the data must survive a reboot.
         """
@@ -42,7 +44,10 @@ class EtcdDataLocator:
 
 
 def implies_derived_data_directory(agent: AgentSection, locator: EtcdDataLocator, port: int) -> bool:
-    """Return whether an agent with `executablePath` and without `hosts` names only the program of the cluster's etcd.
+    """Return whether quaestor must choose the data directory of an etcd with a custom executable.
+
+    This concerns an agent with `executablePath` and without `hosts`, which may name only the program of the cluster's
+    etcd.
 
     Such an agent is started as it is written. But without a place for its data, etcd would begin empty in the current
     directory. Unless it has done so before, `dataDirectory` or the data in the default one show what is meant.
@@ -68,7 +73,10 @@ def implies_derived_data_directory(agent: AgentSection, locator: EtcdDataLocator
 
 
 def check_data_directory(agent: AgentSection, locator: EtcdDataLocator, port: int, report: ConfigReport) -> str:
-    """Return the absolute path of the data; report a directory that etcd cannot use, and data that it leaves behind."""
+    """Validate etcd's data directory, and return its absolute path.
+
+    Report a directory that etcd cannot use, and existing data that etcd would not find there.
+    """
     section, keys = agent.section, agent.section.keys
     is_default = keys.data_directory is None
     if is_default and keys.user is not None and not section.invalid_keys & {"user", "dataDirectory"}:
@@ -90,7 +98,10 @@ def check_data_directory(agent: AgentSection, locator: EtcdDataLocator, port: in
 
 
 def _find_other_data(locator: EtcdDataLocator) -> Path | None:
-    """Return a default directory with data: that of another port, or of an etcd that was started as written."""
+    """Return another default directory that holds etcd data, or None if there is none.
+
+    It is that of another port, or of an etcd that was started with the user's own arguments.
+    """
     found = [locator.directory / "default.etcd"]
     if (state := _find_state_directory(locator.environ)) is not None:
         with suppress(OSError):
@@ -111,7 +122,10 @@ def _exists(path: Path) -> bool:
 
 
 def _find_state_directory(environ: Mapping[str, str]) -> Path | None:
-    """Return the directory for this user's persistent data; None if the user has no home, as in some containers."""
+    """Return the directory for this user's persistent data, or None if the user has no home.
+
+    Some containers have such users.
+    """
     if os.geteuid() == 0:
         return Path("/var/lib")
     if state := environ.get("XDG_STATE_HOME"):

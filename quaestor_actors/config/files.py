@@ -1,4 +1,4 @@
-"""The files of one configuration: as they are in their directory, or as they were when it was in force."""
+"""Reads the files of one configuration, either from their directory or from the history."""
 
 from __future__ import annotations
 
@@ -34,28 +34,40 @@ if TYPE_CHECKING:
 
 
 class ConfigFiles:
-    """The configuration files in a directory. Each is read once, so everything derived from them agrees."""
+    """Reads and caches the configuration files in a directory.
+
+    Each file is read once, so everything derived from the files agrees.
+    """
 
     find_in_force: Callable[[], Configuration | None] | None = None
-    """A function that returns the configuration in force, whose copy replaces a file that does not answer."""
+    """A function that returns the configuration in force.
+
+    Its copy of a file is used if the file system does not respond.
+    """
 
     def __init__(self, directory: Path) -> None:
-        """Remember the directory; files are read on demand.
+        """Set up reading from a configuration directory; the files are read on demand.
 
         Args:
             directory: the directory as the user named it.
         """
         self.directory = directory
         self.stable_directory = build_stable_path(directory)
-        """The directory in which relative paths start."""
+        """The absolute configuration directory, against which relative paths are resolved."""
         self.links: Mapping[str, str] = read_symlinks(self.stable_directory)
-        """The symbolic links in the path of the directory, each with its target."""
+        """The target of each symbolic link in the path of the configuration directory."""
         self.previous_secrets: Mapping[str, bytes] = {}
-        """The secrets of a previous configuration, which take precedence over the current ones."""
+        """The `envFile` contents and variable values of a previous configuration, by path or name.
+
+        They take precedence over the current ones.
+        """
         self.total_bytes = 0
         """The total size of all documents read so far, in bytes."""
         self.raw_documents: dict[Path, yaml.Node | None] = {}
-        """The root node of each document read so far, before variables are expanded; None: empty or invalid."""
+        """The root YAML node of each file read so far, before variables are expanded.
+
+        The value is None for a file that is empty or invalid.
+        """
         self._contents: dict[Path, bytes] = {}
         self._secrets: dict[str, bytes] = {}
         self._watched_patterns: dict[str, None] = {}
@@ -69,7 +81,7 @@ class ConfigFiles:
         return select_leading_file(self.directory, file_name)
 
     def find_second_file(self, file_name: str) -> Path:
-        """Return the configuration file that accompanies the main one. It need not exist.
+        """Return the path of the file beside the main one, such as the balancer's. It need not exist.
 
         Raises:
             ConfigError: there are several.
@@ -85,7 +97,7 @@ class ConfigFiles:
         warn_of_unread_files(file, file_name, report)
 
     def list_matching_files(self, pattern: str) -> list[Path]:
-        """Return the files that a pattern of `include` names, in the order of their names, and watch for others.
+        """Return the files that match an `include` pattern, sorted by name, and watch for new matches.
 
         Raises:
             UnresponsiveError: its directory does not answer.
@@ -95,11 +107,14 @@ class ConfigFiles:
 
     @cached_property
     def configuration_in_force(self) -> Configuration | None:
-        """The configuration in force; None: it is not known."""
+        """The configuration that the cluster currently runs, or None if it is not known."""
         return None if self.find_in_force is None else self.find_in_force()
 
     def list_matching_files_in_force(self, pattern: str) -> list[Path]:
-        """Return the files of a pattern in the configuration in force, and take their contents from there."""
+        """Return the files that match an `include` pattern in the configuration in force.
+
+        Their contents are then taken from that configuration instead of the disk.
+        """
         copies = {} if self.configuration_in_force is None else self.configuration_in_force.files
         found = {
             Path(name): content
@@ -111,7 +126,7 @@ class ConfigFiles:
         return list(found)
 
     def list_unread_files(self, read_files: Container[Path], pattern: str) -> list[Path]:
-        """Return the files of a wider pattern that are not read."""
+        """Return the files that match `pattern` but are not among `read_files`."""
         return [file for file in self._expand_pattern(pattern) if file not in read_files]
 
     def _to_absolute_pattern(self, pattern: str) -> str:
@@ -131,7 +146,7 @@ class ConfigFiles:
         return not is_own or Path(make_absolute(file.parent)) != self.stable_directory
 
     def watch_file(self, path: str) -> None:
-        """Count a change of a file as a change of the configuration."""
+        """Add a file to those whose modification counts as a change of the configuration."""
         self._watched_patterns[glob.escape(path)] = None
 
     def record_secret_file(self, path: str, content: bytes) -> bytes:
@@ -142,7 +157,7 @@ class ConfigFiles:
     def load_resolved_document(
         self, file: Path, report: ConfigReport, *, environ: Mapping[str, str], may_be_empty: bool = False
     ) -> yaml.Node | None:
-        """Return the root node of a file with its variables expanded; None if it is empty or has an error."""
+        """Return a file's YAML with its variables expanded, or None if it is empty or has an error."""
 
         def look_up_variable(name: str) -> str | None:
             previous = self.previous_secrets.get(name)
@@ -157,7 +172,7 @@ class ConfigFiles:
         return root if len(report.errors) == before else None
 
     def _load_raw_document(self, file: Path, report: ConfigReport, *, may_be_empty: bool) -> yaml.Node | None:
-        """Return the root node of a file as it is written; as `parse_document`."""
+        """Return a file's YAML without expanding variables, or None if it is empty or has an error."""
         if file not in self._contents:
             content = self._read_content(file, report)
             if content is None:
@@ -182,7 +197,7 @@ class ConfigFiles:
             return content
 
     def build_configuration(self, digest: str) -> Configuration:
-        """Return the files and secrets that were read, as a configuration for the history."""
+        """Return a `Configuration` with all files and secrets read so far, to be stored in the history."""
         secrets = dict(sorted(self._secrets.items()))
         return Configuration(
             files={self._to_stable_path(file): content for file, content in self._contents.items()},
@@ -195,7 +210,7 @@ class ConfigFiles:
         )
 
     def _to_stable_path(self, file: Path) -> str:
-        """Return the absolute path of a file, through the directory's stable name."""
+        """Return the absolute path of a configuration file, spelled as a path below `stable_directory`."""
         is_inside = file.is_relative_to(self.directory)
         return make_absolute(self.stable_directory / file.relative_to(self.directory) if is_inside else file)
 
@@ -208,7 +223,10 @@ def _list_glob_matches(pattern: str, directory: Path) -> list[str]:
 
 
 def report_fallback_copy(error: UnresponsiveError, place: PlaceInFile, report: ConfigReport) -> None:
-    """Report that a file is replaced by its copy in the configuration in force. This blocks no launch or change."""
+    """Report that an unresponsive file is replaced by its copy from the configuration in force.
+
+    This blocks no launch or change.
+    """
     message = f"{error}; its content in the configuration in force is used meanwhile"
     if report.is_tolerant:
         report.warn(place, escape_unprintable(message))
@@ -217,10 +235,10 @@ def report_fallback_copy(error: UnresponsiveError, place: PlaceInFile, report: C
 
 
 class ArchivedConfigFiles(ConfigFiles):
-    """The files of a previous configuration. The files on the disk are ignored."""
+    """Provides the files of a previous configuration from the history, instead of from the disk."""
 
     def __init__(self, configuration: Configuration) -> None:
-        """Take the files from the history."""
+        """Use the file contents and secrets that a stored configuration holds."""
         self.directory = self.stable_directory = Path(configuration.folder)
         self.links = refresh_dead_links(configuration.links)
         self.previous_secrets = configuration.secrets
@@ -228,14 +246,17 @@ class ArchivedConfigFiles(ConfigFiles):
         self.total_bytes = sum(map(len, self._contents.values()))
         self.raw_documents, self._secrets, self._watched_patterns = {}, {}, {}
         self._is_from_other_host = not configuration.digest
-        """Whether the files come from another host and are not written yet. This host may include more files."""
+        """Whether the files were received from another host and are not yet written to this host's disk.
+
+        This host may include more files.
+        """
 
     def find_leading_file(self, file_name: str) -> Path:  # noqa: ARG002 - overrides
         """Return the main configuration file."""
         return next(iter(self._contents))
 
     def find_second_file(self, file_name: str) -> Path:
-        """Return the file that accompanies the main one, or its usual name if there was none."""
+        """Return the path of the stored file beside the main one, or its default path if there was none."""
         found = (
             file
             for file in self._contents
@@ -253,4 +274,4 @@ class ArchivedConfigFiles(ConfigFiles):
         return file in self._contents
 
     def warn_of_unread_files(self, file: Path, file_name: str, report: ConfigReport) -> None:
-        """Do nothing: the current content of the directory is irrelevant."""
+        """Warn of nothing, because the files now on the disk do not matter for a stored configuration."""

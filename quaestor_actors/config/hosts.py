@@ -19,22 +19,31 @@ if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport
 
 _EVERY_INTERFACE: Final = "0.0.0.0"  # noqa: S104 - nothing is bound
-"""The wildcard address. The actors' port counts as taken on all addresses: others cannot know which is used."""
+"""The address that stands for all network interfaces.
+
+The actors' port counts as taken on all addresses, because others cannot know which is used.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfiguredHosts:
-    """The hosts of a cluster that have no errors."""
+    """The valid entries of `hosts` in `clusterConfig`, and which of them is this machine."""
 
     specs: tuple[HostSpec, ...] = ()
     own_host: HostSpec | None = None
-    """This machine; None: there are no hosts, or the report says why none of them is this machine."""
+    """The host that is this machine, or None if there are no hosts or none matches.
+
+    If none matches, the report says why.
+    """
     is_given: bool = False
-    """Whether the file has the key `hosts`, valid or not."""
+    """Whether `clusterConfig` has the key `hosts`, even with an invalid value."""
     is_complete: bool = True
-    """Whether all hosts are here. If one is missing because of an error, an unknown name may mean that host."""
+    """Whether every configured host is valid, and so is in `specs`.
+
+    If one is missing because of an error, an unknown name may mean that host.
+    """
     claims: tuple[PortClaim, ...] = ()
-    """The ports of the hosts' actors."""
+    """The `adminPort` of each host, for the check for port conflicts."""
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -46,14 +55,14 @@ class ConfiguredHosts:
         return next((spec for spec in self.specs if spec.name.lower() == name.lower()), None)
 
     def describe_unknown_host(self, name: str) -> str:
-        """Return the message for an unknown host."""
+        """Return the error message for a host name that is not configured."""
         return f"there is no host {format_safe_excerpt(name)} ({suggest_known_name(name, self.names)})"
 
 
 def read_hosts(
     section: ConfigSection[ClusterKeys], *, chosen_host: str | None, report: ConfigReport
 ) -> ConfiguredHosts:
-    """Return the hosts of a cluster; report their errors, and a machine that is none of them.
+    """Read `hosts` of `clusterConfig`, and report errors or that this machine is not among them.
 
     Args:
         section: the keys of `clusterConfig`.
@@ -121,7 +130,10 @@ def read_hosts(
 
 
 def _check_single_host_keys(section: ConfigSection[ClusterKeys], chosen_host: str | None, report: ConfigReport) -> None:
-    """Report `--host` in a cluster without hosts; warn of keys that concern other hosts."""
+    """Report `--host` and the keys for several hosts as useless in a cluster without `hosts`.
+
+    `--host` is an error, and the keys get a warning.
+    """
     if chosen_host is not None:
         message = (
             f"has no hosts, so --host {format_safe_excerpt(chosen_host)} means nothing; add hosts, or leave out --host"
@@ -133,7 +145,10 @@ def _check_single_host_keys(section: ConfigSection[ClusterKeys], chosen_host: st
 
 
 def _check_addresses(hosts: dict[str, ConfigSection[HostKeys]], report: ConfigReport) -> bool:
-    """Report duplicate hosts and loopback addresses; return whether the hosts can reach each other."""
+    """Validate the hosts' addresses, and return whether the hosts can reach each other.
+
+    Duplicate hosts and loopback addresses are reported.
+    """
     first: dict[tuple[str, int], str] = {}
     loopback = []
     for name, host in hosts.items():

@@ -1,4 +1,4 @@
-"""`include`: further files with agents."""
+"""Reads the files that the `include` key names, which define further agents."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _CLUSTER_FILE_KEYS: Final = ("clusterConfig", "loadBalancerConfig", "agentDefaul
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IncludedFile:
-    """An included file."""
+    """A file that the `include` key names, with the agents that it defines."""
 
     file: Path
     agents: KeyEntry | None
@@ -43,7 +43,10 @@ class IncludedFile:
 def read_includes(
     entry: KeyEntry | None, files: ConfigFiles, *, environ: Mapping[str, str], report: ConfigReport
 ) -> tuple[IncludedFile, ...]:
-    """Read the files that `include` names: pattern by pattern, in the order of their names. Report their errors."""
+    """Read the files that `include` names, and report their errors.
+
+    They are read pattern by pattern, in the order of their names.
+    """
     if entry is None:
         return ()
     found = dict.fromkeys(
@@ -83,7 +86,10 @@ def _read_patterns(entry: KeyEntry, report: ConfigReport) -> Iterator[tuple[Plac
 
 
 def _expand_pattern(pattern: str, place: PlaceInFile, files: ConfigFiles, report: ConfigReport) -> list[Path]:
-    """Return the files of a pattern. A pattern may match no file, but a plain path must exist."""
+    """Return the files that match an `include` pattern.
+
+    A pattern may match no file, but a plain path must exist.
+    """
     try:
         found = files.list_matching_files(pattern)
     except UnresponsiveError as error:
@@ -102,7 +108,10 @@ def _expand_pattern(pattern: str, place: PlaceInFile, files: ConfigFiles, report
 def _expand_pattern_in_force(
     pattern: str, error: UnresponsiveError, place: PlaceInFile, files: ConfigFiles, report: ConfigReport
 ) -> list[Path]:
-    """Return a pattern's files in force while its directory does not answer. Their agents must not seem removed."""
+    """Return an `include` pattern's files from the configuration in force, when its directory hangs.
+
+    Their agents must not seem removed while the directory does not respond.
+    """
     if found := files.list_matching_files_in_force(pattern):
         report_fallback_copy(error, place, report)
     elif report.is_tolerant or files.configuration_in_force is not None:

@@ -18,10 +18,10 @@ class LoadedCluster:
 
     spec: ClusterSpec
     files: tuple[Path, ...]
-    """The files that were read, the leading one first."""
+    """The configuration files that were read, with the main file first."""
     configuration: Configuration
-    """The content of the files, for the history."""
+    """The contents of the configuration files, as the history stores them."""
     warnings: tuple[str, ...] = ()
     """The warnings in file order; each starts with `file:line:column: path: `."""
     included_files: tuple[Path, ...] = ()
-    """The files that `include` has added."""
+    """The files that were read because the `include` key names them."""

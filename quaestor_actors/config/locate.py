@@ -1,4 +1,4 @@
-"""Finds the configuration files: in the named directory, else in the current one, else the installed defaults.
+"""Finds the configuration files in the named directory, the current one or the installed defaults.
 
 A file name may be in any case, and end in `.yaml`. Files with a similar name are not read; if the right one is missing,
 the message names them. Older releases of the original project have one file for both programs. It is read if the files
@@ -24,22 +24,31 @@ if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport
 
 LEGACY_COMBINED_FILE = "quaestor.config.yml"
-"""The one file for both cluster and balancer, as in the original project's releases before 0.9."""
+"""The name of the single configuration file for both cluster and balancer in old releases.
+
+The original project used it before version 0.9.
+"""
 
 _SIMILARITY_THRESHOLD: Final = 0.8
-"""The similarity, 0 to 1, of a misspelt name. `quaestor.cluster.yml` is above it, the other file's name below."""
+"""The similarity, from 0 to 1, at which a file name counts as a misspelt configuration file name.
+
+`quaestor.cluster.yml` is above it, and the name of the other configuration file is below.
+"""
 
 _STEM_AND_SUFFIX_PATTERN: Final = re.compile(r"(.*?)((?:\.?ya?ml)*(?:\.txt)?)")
 """The pattern that splits a lower-case name into its stem and the suffixes of a YAML or text file."""
 
 _OVERLAY_FILE_PATTERN: Final = re.compile(r"quaestor\.config\.\w+\.yml", re.IGNORECASE)
-"""The names of the overlays that releases before 0.9 read, e.g. `quaestor.config.Production.yml`."""
+"""The pattern of per-environment override files, such as `quaestor.config.Production.yml`.
+
+Releases before 0.9 read these files.
+"""
 
 _COPY_SUFFIX_PATTERN: Final = re.compile(r"\(\d+\)|\b(copy|kopie)\b")
 
 
 def find_default_config_directory() -> Path:
-    """Return the directory of the files that come with the project.
+    """Return the directory of the default configuration files that are installed with the project.
 
     In a checkout, or an editable install of one, this is `conf` beside the package. Else setup.cfg names it, below the
     data directory of the package's installation: the system's, a virtual environment's or the user's. It need not
@@ -56,7 +65,7 @@ def find_default_config_directory() -> Path:
 
 
 def find_config_directory(explicit: Path | None, file_name: str, *, cwd: Path, defaults: Path | None = None) -> Path:
-    """Return the first directory that contains the file.
+    """Return the first searched directory that contains the configuration file `file_name`.
 
     Args:
         explicit: the directory that the user named, or the file in it; no other directory is searched then.
@@ -87,7 +96,9 @@ def find_config_directory(explicit: Path | None, file_name: str, *, cwd: Path, d
 
 
 def find_leading_file(explicit: Path | None, *, cwd: Path, defaults: Path | None = None) -> tuple[Path, str]:
-    """Return the directory of a configuration and its main file's name. A balancer alone has only its own file.
+    """Return the configuration directory and the name of its main file.
+
+    The main file is the cluster's, or the balancer's for a standalone balancer.
 
     Args:
         explicit: the directory that the user named, or the file in it.
@@ -108,14 +119,17 @@ def find_leading_file(explicit: Path | None, *, cwd: Path, defaults: Path | None
 
 
 def _list_search_directories(explicit: Path | None, cwd: Path, defaults: Path | None) -> list[Path]:
-    """Return the directories to search, in this order."""
+    """Return the directories in which to search for configuration files, in order of precedence."""
     if explicit is not None:
         return [explicit]
     return list(dict.fromkeys([cwd, defaults or find_default_config_directory()]))
 
 
 def _check_explicit_file(file: Path, file_name: str) -> Path:
-    """Return the directory of a file that the user named; raise if that file would not be the one that is read."""
+    """Return the directory of a configuration file that the user named.
+
+    Raise `ConfigError` if that file would not be the one that is read.
+    """
     if not _is_name_variant(file.name, file_name) and not _is_name_variant(file.name, LEGACY_COMBINED_FILE):
         remedy = "rename it to" if _is_similar_name(file.name, file_name) else "name the directory that contains"
         raise _build_file_error(str(file), f"is not read; {remedy} {file_name}")
@@ -126,7 +140,10 @@ def _check_explicit_file(file: Path, file_name: str) -> Path:
 
 
 def find_name_variants(directory: Path, file_name: str) -> list[Path]:
-    """Return the files of a directory that have this name in any spelling, the usual spelling first."""
+    """Return the files in a directory that are named `file_name`, in any case or with `.yaml`.
+
+    The usual spelling comes first.
+    """
     require_responsive(directory.absolute())
     usual = directory / file_name
     found = [usual] if os.path.lexists(usual) else []
@@ -139,7 +156,9 @@ def find_name_variants(directory: Path, file_name: str) -> list[Path]:
 
 
 def select_config_file(directory: Path, file_name: str) -> Path:
-    """Return the file of this name, in any spelling. With several files, or none, it is the one with the usual name.
+    """Return the path of the configuration file `file_name`, however its name is spelled on disk.
+
+    With several files, or none, it is the one with the usual name.
 
     Raises:
         ConfigError: there are several files, and none has the usual name.
@@ -153,7 +172,9 @@ def select_config_file(directory: Path, file_name: str) -> Path:
 
 
 def select_leading_file(directory: Path, file_name: str) -> Path:
-    """Return the file of a cluster, or of a balancer alone: the one with this name, else the old file for both.
+    """Return the path of the main configuration file, or of the legacy combined file if it is missing.
+
+    The main file is that of a cluster, or of a standalone balancer.
 
     Raises:
         ConfigError: as `select_config_file` does.
@@ -190,12 +211,12 @@ def warn_of_unread_files(file: Path, file_name: str, report: ConfigReport) -> No
 
 
 def _warn(report: ConfigReport, message: str) -> None:
-    """Add a warning about the file as a whole."""
+    """Add a warning about a configuration file as a whole, without a line number."""
     report.warn(PlaceInFile(), escape_unprintable(message))
 
 
 def list_files_to_watch(files: tuple[Path, ...], *file_names: str) -> tuple[Path, ...]:
-    """Return the files that were read, and the names of files that would count if they were created."""
+    """Return the files to watch for changes, including configuration files that do not exist yet."""
     directory = files[0].parent
     not_yet_there = [directory / name for usual in file_names for name in (usual, usual.replace(".yml", ".yaml"))]
     return tuple(dict.fromkeys((*files, *not_yet_there)))
@@ -223,7 +244,9 @@ def _is_same_file(one: Path, other: Path) -> bool:
 
 
 def _find_similar_files(place: Path, file_name: str) -> list[Path]:
-    """Return files whose names look like a misspelt `file_name`, as Notepad, browsers and typing errors make them.
+    """Return the files whose names look like a misspelt `file_name`.
+
+    Notepad, browsers and typing errors produce such names.
 
     Backup files of editors and package managers do not count.
     """
@@ -240,7 +263,10 @@ def _is_similar_name(name: str, file_name: str) -> bool:
 
 
 def _normalize_stem(name: str) -> str:
-    """Return the letters and digits of a name without its suffix; empty for a file of another type."""
+    """Return the letters and digits of a file name without its suffix, for comparing names.
+
+    Return an empty string for a file of another type.
+    """
     parts = _STEM_AND_SUFFIX_PATTERN.fullmatch(name.strip().lower())
     stem, ending = parts.groups() if parts else ("", "")
     if name.startswith((".", "#")) or not (ending or stem.endswith("config")):

@@ -1,8 +1,8 @@
-"""Derives the arguments of an etcd that the cluster runs itself, from the list of its hosts.
+"""Generates the command line of an etcd that the cluster runs itself, from the list of its hosts.
 
 There are three kinds of KeyValueStore agents: an external etcd (`processCount: 0`), an executable that is started
-exactly as it is written, and an etcd whose arguments are derived here (without `executablePath`, with `hosts`, or with
-the data of such an etcd). `clusterConfig.etcd` stands for an agent of the third kind.
+exactly as it is written, and an etcd whose arguments are generated here (without `executablePath`, with `hosts`, or
+with the data of such an etcd). `clusterConfig.etcd` stands for an agent of the third kind.
 """
 
 from __future__ import annotations
@@ -53,31 +53,40 @@ _LOOPBACK: Final = "127.0.0.1"
 _HIGHEST_PORT: Final = 65535
 
 _QUORUM_WAIT_S: Final = 120.0
-"""The startup deadline of etcd. It serves only when most hosts are up, and people need time to start them."""
+"""The seconds that an etcd on several hosts may take to start serving.
+
+It serves only when most hosts are up, and people need time to start them.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EtcdAgent:
-    """A KeyValueStore agent of a cluster, with the values that are not written in the file."""
+    """The configuration of a cluster's etcd agent (`KeyValueStore`), with computed addresses and ports."""
 
     agent: AgentSection
     is_managed: bool
-    """Whether this cluster runs the members of the etcd."""
+    """Whether this cluster starts the etcd processes itself, rather than using an external etcd."""
     is_derived: bool
-    """Whether the arguments of the members are derived here."""
+    """Whether quaestor generates etcd's command line, rather than running it as the user wrote it."""
     host_name: str
-    """The name of this machine, under which clients reach its member."""
+    """The host name under which clients reach the etcd member on this machine."""
     address: str
-    """The address on which the member listens; the same as the name if the arguments are not derived."""
+    """The address on which this machine's etcd member listens.
+
+    It equals `host_name` if the command line is not generated.
+    """
     ports: tuple[int, ...]
-    """The ports for clients."""
+    """The ports on which etcd accepts clients."""
     peer_port: int
     data_directory: str
-    """The absolute path of etcd's data; empty if the cluster derives none."""
+    """The absolute path of etcd's data directory, or an empty string if quaestor does not choose one."""
 
     @property
     def cookie_tls(self) -> ClientTls:
-        """The files with which this host connects to the etcd of `clusterConfig.etcd`. The launcher writes them."""
+        """The certificate files with which this host connects to the etcd of `clusterConfig.etcd`.
+
+        The launcher writes them.
+        """
         directory = self.data_directory
         return ClientTls(
             ca_certificate_file=f"{directory}/{CA_CERTIFICATE_FILE}",
@@ -91,7 +100,7 @@ class EtcdAgent:
 
     @property
     def addresses(self) -> Addresses:
-        """The addresses for clients, this machine's first."""
+        """The host and port of each etcd endpoint that clients can use, with this machine's first."""
         if not self.is_managed:
             return list_external_addresses(self.agent)
         keys = self.agent.section.keys
@@ -99,7 +108,7 @@ class EtcdAgent:
         return deduplicate_addresses([*own, *((host, self.ports[0]) for host in keys.hosts), *keys.endpoints])
 
     def list_port_claims(self) -> list[PortClaim]:
-        """Return the ports that the agent claims on this machine."""
+        """Return the ports that etcd uses on this machine, for the check for port conflicts."""
         if not self.is_managed:
             return []
         section, own = self.agent.section, self.agent.type_place
@@ -119,7 +128,7 @@ class EtcdAgent:
 def read_etcd_agent(
     agent: AgentSection, locator: EtcdDataLocator, report: ConfigReport, *, own: HostSpec | None = None
 ) -> EtcdAgent:
-    """Return the KeyValueStore agent of a cluster; report the errors in its hosts, ports and data directory.
+    """Read the etcd agent's configuration, and report errors in its hosts, ports and data directory.
 
     Args:
         agent: the agent; it has no members if it is pinned to other hosts.
@@ -161,7 +170,7 @@ def read_etcd_agent(
 
 
 def _find_own_name_and_address(agent: AgentSection, host: HostSpec | None, report: ConfigReport) -> tuple[str, str]:
-    """Return the name of this machine for its etcd, and the address that it listens on."""
+    """Return the host name and the listen address of the etcd member on this machine."""
     section, keys = agent.section, agent.section.keys
     known = None if host is None else host.address
     chosen = keys.host_name if "hostName" in section.entries else known
@@ -191,7 +200,9 @@ def _choose_peer_port(agent: AgentSection, port: int, report: ConfigReport) -> i
 
 
 def with_derived_arguments(etcd: EtcdAgent, spec: AgentSpec, *, cluster: str, report: ConfigReport) -> AgentSpec:
-    """Return the agent's specification with the derived address, ports and arguments; report impossible arguments.
+    """Return the etcd agent's specification with the generated address, ports and command line.
+
+    Arguments that cannot work are reported.
 
     Args:
         etcd: the agent.
@@ -244,7 +255,10 @@ def _build_etcd_member(etcd: EtcdAgent, cluster: str) -> EtcdMember:
 
 
 def _check_arguments(agent: AgentSection, report: ConfigReport) -> None:
-    """Report missing TLS arguments, and `--config-file`, with which etcd ignores all other arguments."""
+    """Report missing TLS arguments and conflicting settings in the user's etcd arguments.
+
+    `--config-file` is an error, because etcd then ignores all other arguments.
+    """
     section, keys = agent.section, agent.section.keys
     if section.invalid_keys & {"commandLineArguments", "environmentVariables", "useTLS"}:
         return

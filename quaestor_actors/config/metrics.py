@@ -1,4 +1,4 @@
-"""Reads the address at which Prometheus finds the metrics."""
+"""Reads the `metrics` section, with the address at which Prometheus scrapes the metrics."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 def read_metrics(
     section: ConfigSection[ClusterKeys] | ConfigSection[LoadBalancerKeys], report: ConfigReport
 ) -> tuple[MetricsSpec | None, tuple[PortClaim, ...]]:
-    """Return the address of the metrics and the claim on its port; report its errors."""
+    """Return the metrics server's settings and the port that it needs, and report errors in `metrics`."""
     inner = read_server_section(section, "metrics", MetricsKeys, report, port=9150)
     if inner is None or inner.keys.port is None:
         return None, ()

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 _DELIVERY_KEYS: Final = ("program", "webhook", "mail")
 _URL_TOKEN_PATTERN: Final = re.compile(r"/(?=[\w-]*\d)(?=[\w-]*[A-Za-z])[\w-]{20,}", re.ASCII)
-"""The pattern of a token in a URL, which only its owner should know."""
+"""The pattern of a secret token inside a webhook URL."""
 _PLACEHOLDER_PATTERN: Final = re.compile(r"(?<![{$])\{([A-Za-z]+)\}", re.ASCII)
 
 
@@ -49,7 +49,7 @@ def read_notify(
     search_path: str,
     report: ConfigReport,
 ) -> tuple[ReceiverSpec, ...]:
-    """Return the receivers of a cluster's incidents; report their errors.
+    """Read the alert receivers in `notify` of `clusterConfig`, and report their errors.
 
     Args:
         cluster: the keys of `clusterConfig`.
@@ -93,7 +93,7 @@ def _read_program(
     search_path: str,
     report: ConfigReport,
 ) -> tuple[str, ...]:
-    """Return the command of a receiver; report a missing program."""
+    """Return the command line of a receiver's `program`, and report if the program is missing."""
     if not section.keys.program:
         return ()
     name, *arguments = shlex.split(section.keys.program)
@@ -139,7 +139,7 @@ def _read_webhook(section: ConfigSection[NotifyKeys], report: ConfigReport) -> W
 
 
 def _find_misspelt_placeholder(text: str) -> str:
-    """Return the error message for a misspelt placeholder in a text; empty if there is none."""
+    """Return an error message if a text has a misspelt placeholder, or else an empty string."""
     for name in _PLACEHOLDER_PATTERN.findall(text):
         close = get_close_matches(name.capitalize()[:100], PLACEHOLDER_NAMES, n=1, cutoff=0.75)
         if name not in PLACEHOLDER_NAMES and close:
@@ -164,7 +164,7 @@ def _read_mail(section: ConfigSection[NotifyKeys], report: ConfigReport) -> Mail
 
 
 def _check_secrets(receiver: ReceiverSpec, section: ConfigSection[NotifyKeys], report: ConfigReport) -> None:
-    """Report a file of secrets that others can read, and secrets that it lacks."""
+    """Report if other users can read a receiver's secrets file, or if a needed secret is not in it."""
     webhook, mail = receiver.webhook, receiver.mail
     parts = () if webhook is None else (webhook.url, dict(webhook.headers), webhook.body)
     needed = list_secret_names((*parts, "" if mail is None else mail.password))

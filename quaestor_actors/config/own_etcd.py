@@ -1,4 +1,4 @@
-"""Reads `clusterConfig.etcd`, which gives a cluster an etcd with mutual TLS, as a `KeyValueStore` agent."""
+"""Turns `clusterConfig.etcd` into a `KeyValueStore` agent, which runs an etcd with mutual TLS."""
 
 from __future__ import annotations
 
@@ -30,7 +30,10 @@ ETCD_STARTUP_DEADLINE_S: Final = 120.0
 def with_own_etcd(
     agents: tuple[AgentSection, ...], cluster: ConfigSection[ClusterKeys], hosts: ConfiguredHosts, report: ConfigReport
 ) -> tuple[AgentSection, ...]:
-    """Return the agents, preceded by the one that `clusterConfig.etcd` implies; report the errors of that key."""
+    """Return the agents, preceded by an etcd agent if `clusterConfig.etcd` is set.
+
+    The errors of that key are reported.
+    """
     if cluster.keys.etcd is None:
         return agents
     entry = cluster.entries["etcd"]

@@ -1,4 +1,4 @@
-"""Reads the mapping of a server: its port, and whether the package that it needs is there."""
+"""Reads the section of a built-in server, such as `api`, and checks its port and required package."""
 
 from __future__ import annotations
 
@@ -23,7 +23,9 @@ def read_server_section(
     port: int,
     package: str | None = None,
 ) -> ConfigSection[KeysT] | None:
-    """Return the section under a server's key; None if it is absent, or unusable, which is reported.
+    """Read the section of a built-in server such as `api`, or return None if it is absent or unusable.
+
+    An unusable section is reported.
 
     Args:
         section: the mapping that may have the key.
@@ -31,7 +33,7 @@ def read_server_section(
         kind: the keys of its mapping, one of which is `port`.
         report: collects the errors.
         port: an example port for the error message.
-        package: the optional package that the server needs; None: there is none.
+        package: the optional package that the server needs, or None if it needs none.
     """
     entry = section.entries.get(key)
     if entry is None or key in section.invalid_keys:

@@ -1,4 +1,4 @@
-"""Reads `services` of `loadBalancerConfig`: how the calls of single services are balanced."""
+"""Reads `services` of `loadBalancerConfig`, which has the balancing settings of each service."""
 
 from __future__ import annotations
 
@@ -18,13 +18,16 @@ if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
 
 _SIMILARITY_THRESHOLD: Final = 0.8
-"""The similarity, from 0 to 1, above which a name counts as a typing error, like `Greter` for `Greeter`."""
+"""The similarity, from 0 to 1, above which a service name counts as a typo of another.
+
+An example is `Greter` for `Greeter`.
+"""
 
 
 def read_services(
     balancer: ConfigSection[LoadBalancerKeys], report: ConfigReport
 ) -> tuple[tuple[ServiceSpec, ...], dict[str, PlaceInFile]]:
-    """Return the settings of services, and the place of each name; report their errors.
+    """Return each service's balancing settings and its position in the file, and report errors.
 
     The settings are sorted, and leave out services that have only defaults. So neither of these is a change.
     """

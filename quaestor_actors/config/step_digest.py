@@ -12,11 +12,16 @@ if TYPE_CHECKING:
     from quaestor_actors.core.spec import AgentSpec
 
 _PBKDF2_ITERATIONS: Final = 50_000
-"""The cost of the digest. Everybody who can read etcd sees it, so trying passwords must be expensive."""
+"""The number of PBKDF2 iterations for the digest of a one-off step.
+
+Everybody who can read etcd sees the digest, so trying passwords must be expensive.
+"""
 
 
 def compute_step_digest(keys: AgentKeys, spec: AgentSpec, *, cluster: str, directory: Path) -> str:
-    """Return the digest of a step's start settings. etcd holds it, so every version must compute the same one.
+    """Return a hash of the program, arguments, environment and user of a one-off step.
+
+    etcd holds the hash, so every version must compute the same one.
 
     Paths count as they are written, because hosts may keep the configuration in different directories.
 

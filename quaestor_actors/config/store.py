@@ -26,16 +26,25 @@ DEFAULT_ETCD_PORT: Final = 2379
 """The default client port of etcd; registered with IANA as `etcd-client`."""
 
 ETCD_CLIENT_KEYS: Final = frozenset({"endpoints", "hosts", "leaseTtlSeconds", "storeUser", "storePasswordFile"})
-"""Keys that only a KeyValueStore agent has, and that concern clients of etcd."""
+"""The keys of a `KeyValueStore` agent that say how clients connect to etcd.
+
+Only such an agent has these keys.
+"""
 
 ETCD_MEMBER_KEYS: Final = frozenset({"peerPort", "dataDirectory"})
-"""Keys that only a KeyValueStore agent has, and that concern the etcd that the cluster starts."""
+"""The keys of a `KeyValueStore` agent that configure the etcd process that the cluster starts.
+
+Only such an agent has these keys.
+"""
 
 Addresses = tuple[tuple[str, int], ...]
 
 
 def check_store_keys(agent: AgentSection, report: ConfigReport, *, may_be_pinned: bool = False) -> None:
-    """Report keys that only a KeyValueStore agent has, on any other agent; `hosts` may pin the agent instead."""
+    """Report etcd's keys as errors on an agent that is not a `KeyValueStore`.
+
+    With `may_be_pinned`, `hosts` is allowed, because it may pin the agent to hosts.
+    """
     if agent.agent_type in {"", KEY_VALUE_STORE}:
         return
     is_nearly_etcd = agent.agent_type.lower() == KEY_VALUE_STORE.lower()
@@ -47,7 +56,10 @@ def check_store_keys(agent: AgentSection, report: ConfigReport, *, may_be_pinned
 
 
 def check_etcd_hosts(agent: AgentSection, report: ConfigReport) -> None:
-    """Report duplicate hosts, and several ports beside hosts; warn of an even number of hosts."""
+    """Report errors in the `hosts` of an etcd agent, and warn if their number is even.
+
+    The errors are duplicate hosts, and several ports together with `hosts`.
+    """
     section = agent.section
     hosts = section.keys.hosts
     if not hosts:
@@ -70,7 +82,10 @@ def check_etcd_hosts(agent: AgentSection, report: ConfigReport) -> None:
 
 
 def list_external_addresses(agent: AgentSection) -> Addresses:
-    """Return the addresses of an external etcd: `hostName` and `ports` first, unless only other keys name addresses."""
+    """Return the host and port of each endpoint of an external etcd.
+
+    Those from `hostName` and `ports` come first, unless only other keys name addresses.
+    """
     keys, entries = agent.section.keys, agent.section.entries
     ports = keys.ports or (DEFAULT_ETCD_PORT,)
     has_other_addresses = keys.hosts or keys.endpoints
@@ -80,7 +95,7 @@ def list_external_addresses(agent: AgentSection) -> Addresses:
 
 
 def deduplicate_addresses(addresses: Iterable[tuple[str, int]]) -> Addresses:
-    """Return addresses without duplicates, judged by their text alone."""
+    """Return host and port pairs without duplicates, compared as text without DNS lookups."""
     kept: dict[tuple[str, int], tuple[str, int]] = {}
     for host, port in addresses:
         kept.setdefault((normalize_host_name(host), port), (host, port))
@@ -88,7 +103,7 @@ def deduplicate_addresses(addresses: Iterable[tuple[str, int]]) -> Addresses:
 
 
 def is_address_among(address: tuple[str, int], others: Iterable[tuple[str, int]]) -> bool:
-    """Return whether an address is in a list of addresses, judged by their text alone."""
+    """Return whether a host and port are in a list, compared as text without DNS lookups."""
     return any(address[1] == port and is_same_host(address[0], host) for host, port in others)
 
 
@@ -106,7 +121,9 @@ def build_store_spec(
     environ: Mapping[str, str],
     report: ConfigReport,
 ) -> StoreSpec:
-    """Return the store that a KeyValueStore agent describes; report everything that prevents its use.
+    """Build the settings for connecting to the etcd that a `KeyValueStore` agent describes.
+
+    Everything that prevents its use is reported.
 
     Args:
         agent: the agent as the file gives it.
@@ -131,7 +148,10 @@ def build_store_spec(
 def _check_credentials(
     agent: AgentSection, *, directory: Path, environ: Mapping[str, str], report: ConfigReport
 ) -> str | None:
-    """Return the absolute path of the password file; None: there is none."""
+    """Validate etcd's user and password settings, and return the password file's path or None.
+
+    The path is absolute.
+    """
     section, keys = agent.section, agent.section.keys
     if section.invalid_keys & {"storeUser", "storePasswordFile"}:
         return None

@@ -1,1 +1,1 @@
-"""Every decision of the project as pure functions and frozen data: no clock, no I/O, no actors."""
+"""The project's decision logic, as pure functions and immutable data without clock, I/O or actors."""

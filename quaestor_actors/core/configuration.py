@@ -1,4 +1,4 @@
-"""The files from which a specification was read."""
+"""A snapshot of the configuration files from which a cluster's specification was loaded."""
 
 from __future__ import annotations
 
@@ -12,46 +12,55 @@ LOAD_BALANCER_FILE = "quaestor.loadbalancer.config.yml"
 
 
 def normalize_file_name(file_name: str) -> str:
-    """Return the usual spelling of a file's name, which may be in any case, and end in `.yaml`."""
+    """Return a configuration file's name in lower case, and with `.yml` instead of `.yaml`."""
     return re.sub(r"\.yaml$", ".yml", file_name.lower())
 
 
 def matches_glob(path: str, pattern: str) -> bool:
-    """Return whether a pattern of glob(7) names a path. Both are absolute."""
+    """Return whether an absolute path matches an absolute glob(7) pattern."""
     names, parts = path.split("/"), pattern.split("/")
     return len(names) == len(parts) and all(map(fnmatchcase, names, parts))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Configuration:
-    """Everything that is needed to read a configuration again, even if its files have changed or gone."""
+    """A snapshot of a cluster's configuration files and secrets, from which it can be loaded again.
+
+    That works even if the files have changed or gone.
+    """
 
     files: Mapping[str, bytes] = field(repr=False)
     """The content of each file that was read, by its absolute path, the main file first."""
     folder: str
     """The absolute path of the configuration's directory, with its symbolic links unresolved."""
     links: Mapping[str, str]
-    """The symbolic links in the directory's path, the last one first, each with its target: the release."""
+    """The target of each symbolic link in the path of the configuration directory.
+
+    The last link comes first. The targets identify the release.
+    """
     digest: str = ""
-    """The digest of the resulting `ClusterSpec`; empty if these files have not been loaded yet."""
+    """The digest of the `ClusterSpec` that these files give, or empty if they are not loaded yet."""
     secrets: Mapping[str, bytes] = field(default_factory=dict, repr=False)
     """The content of each `envFile` by its absolute path, and the value of each `{env:NAME}` by its name.
 
     The history does not store them.
     """
     secrets_digest: str = ""
-    """A digest of the secrets, which may differ from host to host; empty: there are none."""
+    """A hash of `secrets`, or an empty string if there are none.
+
+    The secrets may differ from host to host.
+    """
     watched: tuple[str, ...] = ()
-    """Patterns of further files whose change or creation is a change of the configuration."""
+    """The glob patterns of further files whose change or creation counts as a configuration change."""
 
     @property
     def paths_by_name(self) -> dict[str, str]:
-        """The absolute path of each file, by its path within the directory."""
+        """The absolute path of each configuration file, by its path relative to the directory."""
         return {path.removeprefix(f"{self.folder.rstrip('/')}/"): path for path in self.files}
 
     @property
     def contents(self) -> dict[str, bytes]:
-        """The content of each file by its absolute path, with the `envFile`s."""
+        """The content of each configuration file and each `envFile`, by absolute path."""
         return {**self.files, **{name: content for name, content in self.secrets.items() if name.startswith("/")}}
 
     def is_equivalent_to(self, other: Configuration) -> bool:

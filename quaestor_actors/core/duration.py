@@ -1,10 +1,13 @@
-"""Durations for people, in the two largest units."""
+"""Formats durations for people to read, such as `3m12s`."""
 
 from __future__ import annotations
 
 
 def format_duration(seconds: float, *, in_sentence: bool = False) -> str:
-    """Return a duration as a table shows it (`9s`, `3m12s`, `2d4h`), or as a sentence does (`9.2 s`, `3 min 12 s`)."""
+    """Format a duration in its two largest units, such as `3m12s`.
+
+    Tables show `9s`, `3m12s` or `2d4h`. With `in_sentence`, the form is `9.2 s` or `3 min 12 s`.
+    """
     seconds = max(0.0, seconds)
     if seconds < 60:  # noqa: PLR2004 - a minute
         return f"{seconds:.{2 if seconds < 1 else 1}f} s" if in_sentence else f"{int(seconds)}s"

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 STORE_USER_VARIABLE = "QUAESTOR_ETCD_USER"
-"""The name of the cluster's environment variable with the etcd user, for a `StoreSpec` that names none."""
+"""The name of the environment variable with the etcd user, used if the configuration names none.
+
+It is read from the cluster's environment, for a `StoreSpec` without a user.
+"""
 
 STORE_PASSWORD_VARIABLE = "QUAESTOR_ETCD_PASSWORD"  # noqa: S105 - the name of a variable
 """The name of the cluster's environment variable with the etcd password.

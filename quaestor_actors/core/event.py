@@ -1,4 +1,7 @@
-"""Events: one for each change of state. The log, `quaestor events`, `quaestor explain` and the counters use them."""
+"""Defines the event that records each change of state in a cluster.
+
+The log, `quaestor events`, `quaestor explain` and the counters use these events.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ from quaestor_actors.core.wire_message import WireMessage
 
 
 class EventKind(StrEnum):
-    """The kind of thing that has changed."""
+    """The kind of subject whose state has changed in an event, such as a member or a host."""
 
     MEMBER = "member"
     AGENT = "agent"
@@ -21,7 +24,10 @@ class EventKind(StrEnum):
     CONFIGURATION = "configuration"
     CLUSTER = "cluster"
     PEERS = "peers"
-    """A group of services. Only the peers daemon writes such events, and they stay on its host."""
+    """An event about a peer group of services.
+
+    Only the peers daemon writes such events, and they stay on its host.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,11 +38,14 @@ class Event(WireMessage):
     """The time of the change, in seconds since the epoch."""
     kind: EventKind
     subject: str
-    """The thing that has changed: `Worker/2`, an agent, an actor, `SERVICE at HOST:PORT`, or the cluster."""
+    """The name of the member, agent, actor, location or cluster whose state has changed.
+
+    A member is written as `Worker/2`, and a location as `SERVICE at HOST:PORT`.
+    """
     before: str | None
-    """The state before; None if there was none or it was not known."""
+    """The subject's state before the change, or None if it had none or it was not known."""
     after: str
-    """The new state."""
+    """The subject's state after the change."""
     reason: str
     """The human-readable reason for the change."""
     pid: int | None = None
@@ -47,7 +56,7 @@ class Event(WireMessage):
     restarts: int | None = None
     """The number of restarts of a member since it was last started on request."""
     run: int | None = None
-    """The number of a job's run."""
+    """The sequence number of the run, if the event is about a job."""
     exit_code: int | None = None
     """The exit code of a job's run."""
     duration_s: float | None = None
@@ -57,7 +66,10 @@ class Event(WireMessage):
 if TYPE_CHECKING:
 
     class EventJson(TypedDict, total=False):
-        """An event in a log. The keys are the fields of `Event`, whose names the messages between hosts fix, too."""
+        """The JSON form of an `Event`, as it is written to the event log.
+
+        The keys are the fields of `Event`, whose names the messages between hosts fix, too.
+        """
 
         at: Required[float]
         kind: Required[EventKind]
@@ -75,14 +87,14 @@ if TYPE_CHECKING:
 
 
 def to_document(event: Event) -> EventJson:
-    """Return the event as plain data, without empty fields."""
+    """Convert an event to a JSON dictionary, leaving out the fields that are None."""
     # `asdict` would copy each value, and hundreds of members may change at once.
     document = {field.name: value for field in fields(event) if (value := getattr(event, field.name)) is not None}
     return cast("EventJson", document)
 
 
 def from_document(document: object) -> Event:
-    """Return the event from the data of `to_document`. Fields of later versions are ignored.
+    """Build an event from its JSON dictionary, ignoring fields that later versions have added.
 
     Raises:
         KeyError: a field is missing.

@@ -1,4 +1,4 @@
-"""The state machine that holds a lease and follows the keys below a prefix, for every copy of etcd's keys.
+"""A state machine that keeps a local copy of etcd's keys below a prefix current, and holds a lease.
 
 The keys are listed, and then watched from the next revision. They are listed again when the watch breaks, when the
 store has compacted or lost what the watch needs, and when the lease may have ended.
@@ -37,22 +37,31 @@ from quaestor_actors.core.table import PersistentMap
 
 FIRST_RETRY_S = 0.05
 MAX_RETRY_S = 0.5
-"""The longest delay before the store is tried again.
+"""The longest delay before a failed request to etcd is retried.
 
 The delay is a fifth of the time for which the store has been away, and at least `FIRST_RETRY_S`. The first delay is
 short, because the next request goes to another endpoint.
 """
 
 REFUSED_RETRY_S = 5.0
-"""The delay after a refusal. Checking a password takes the store a tenth of a second."""
+"""The seconds before a request is retried after etcd has refused it, as for a wrong password.
+
+Checking a password takes etcd a tenth of a second.
+"""
 
 MIN_CHECK_INTERVAL_S = 60.0
 MAX_CHECK_INTERVAL_S = 900.0
 CHECK_INTERVAL_FACTOR = 1000
-"""The interval between two checks as a multiple of the last check's duration, within the two limits above."""
+"""The interval between consistency checks of the keys, as a multiple of the last check's duration.
+
+The interval stays between `MIN_CHECK_INTERVAL_S` and `MAX_CHECK_INTERVAL_S`.
+"""
 
 MAX_WATCH_LAG_S = 3.0
-"""The seconds after which a silent watch counts as having lost a change that a check has found."""
+"""The seconds that a watch may take to deliver a change that a consistency check has found.
+
+After that, the silent watch counts as having lost the change.
+"""
 
 LOST_DATA_REASON = "etcd has lost data"
 LOST_CHANGES_REASON = "etcd has not sent all changes"
@@ -71,7 +80,7 @@ FollowerRequest = GrantLease | KeepLeaseAlive | ListAllKeys | WatchKeys | CheckK
 
 
 class LeaseRules(Protocol):
-    """The settings of an owner that holds a lease. Times are seconds."""
+    """The time to live and the renewal interval of an etcd lease, in seconds."""
 
     @property
     def ttl_s(self) -> float:
@@ -83,40 +92,52 @@ class LeaseRules(Protocol):
 
 
 class FollowerPhase(Enum):
-    """The kind of request about the keys that is in progress."""
+    """Whether the keys in etcd are currently being listed, about to be watched, watched, or neither."""
 
     NONE = auto()
     LISTING = auto()
     BEGINNING = auto()
-    """A watch that the store has not confirmed yet."""
+    """A watch has been requested, but etcd has not confirmed it yet."""
     WATCHING = auto()
 
 
 class LeaseLoss(Enum):
-    """An update: keys under the lease may have vanished. All keys are listed again."""
+    """Tells the caller that the lease has certainly or possibly ended, so its keys may be gone.
+
+    All keys are then listed again.
+    """
 
     CERTAIN = auto()
     POSSIBLE = auto()
-    """The store has confirmed the lease too late. etcd also confirms one that ends at that moment, and its keys with it
-    (https://github.com/etcd-io/etcd/issues/14758)."""
+    """The lease may have ended, because etcd has confirmed its renewal too late.
+
+    etcd also confirms a lease that ends at that moment, and its keys with it
+    (https://github.com/etcd-io/etcd/issues/14758).
+    """
 
 
 FollowerUpdate = Listing | WatchBatch | LeaseLoss | LeaseFailed | FollowingFailed | None
-"""What an event means for the owner: all keys, changes of them, the loss of the lease, a failure, or nothing."""
+"""The update that the caller applies to its copy of etcd's keys after an event.
+
+It is a listing of all keys, a batch of changes, the loss of the lease, a failure, or None.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GrantedLease:
-    """A lease that the store has granted."""
+    """An etcd lease that this process has been granted."""
 
     number: int
     ends_at: float
-    """The end of the lease by the owner's clock. To be safe, it is counted from before the request."""
+    """The time at which the lease expires, by the local clock.
+
+    To be safe, it is counted from before the request.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoreOutage:
-    """The reason why the store cannot be used now, and the time when that began."""
+    """The reason why etcd cannot be used now, and the time when the outage began."""
 
     since: float
     reason: str
@@ -124,76 +145,91 @@ class StoreOutage:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConsistencyCheck:
-    """A comparison of the known keys with those of the store."""
+    """A comparison of the local copy of the keys with etcd, to detect changes that the watch has lost."""
 
     requested_at: float
     revision: int
-    """The known revision at the time of the request; after the answer, the revision of the answer."""
+    """The local revision when the check was requested, or etcd's revision once it has answered."""
     delivered_keys: PersistentMap[str, bool] = field(default_factory=PersistentMap)
-    """The keys that the watch has delivered between request and answer."""
+    """The keys whose changes the watch has delivered while the check was waiting for etcd's answer."""
     missing_keys: frozenset[str] = frozenset()
-    """After the answer: the keys that differ, and that the watch has yet to deliver."""
+    """The keys that the check found to differ from etcd, and whose changes the watch has yet to deliver."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyFollower:
-    """The state of the lease and of the watch on the keys. Times are seconds of the owner's clock."""
+    """The state of a watch on etcd's keys below a prefix, and of the lease that goes with it.
+
+    Times are seconds of the owner's clock.
+    """
 
     lease: GrantedLease | None = None
     is_lease_healthy: bool = True
-    """Whether no request about the lease has failed since the last answer."""
+    """Whether the latest request to grant or renew the lease has not failed."""
     next_lease_request_at: float = 0.0
-    """The time at which the next request about the lease is due."""
+    """The time at which the lease is next requested or renewed."""
     pending_lease_request: GrantLease | KeepLeaseAlive | None = None
-    """The request about the lease that is in progress."""
+    """The request to grant or renew the lease that etcd has not answered yet, if any."""
     lease_requested_at: float = 0.0
 
     resumes_watch: bool = False
-    """Whether a broken watch continues with a check instead of a list. For owners that forward each change."""
+    """Whether a broken watch resumes at its last revision, instead of listing all keys again.
+
+    A consistency check follows. This is for owners that forward each change.
+    """
     revision: int = 0
-    """The revision up to which the keys are known."""
+    """The etcd revision up to which the local copy of the keys is complete."""
     relist_reason: str = "the keys have not been listed yet"
-    """The reason why the keys must be listed; empty if they are known, except for changes still to be delivered."""
+    """The reason why all keys must be listed again, or an empty string if the local copy is current.
+
+    A current copy may still lack changes that the watch has yet to deliver.
+    """
     phase: FollowerPhase = FollowerPhase.NONE
     request_number: int = 0
-    """The number of the current list or watch; answers to older ones are dropped."""
+    """The sequence number of the current list or watch request, used to drop answers to older ones."""
     next_follow_at: float | None = None
-    """The time at which the next list or watch begins; None: as soon as the owner allows it."""
+    """The earliest time of the next list or watch request, or None for as soon as the owner allows it."""
 
     hashes: PersistentMap[str, int] | None = None
-    """The hash of each key's revision and value; None: the keys were never listed, so they are not checked."""
+    """The hash of each key's revision and value, for consistency checks.
+
+    It is None if the keys were never listed, and then they are not checked.
+    """
     is_resumed: bool = False
-    """Whether the watch was interrupted since the keys were last listed, or passed a check."""
+    """Whether the watch has been interrupted since the keys were last listed or verified by a check."""
     checked_revision: int = 0
-    """The store's revision when a check last found no difference; 0: none."""
+    """The etcd revision at which a consistency check last found no difference, or 0 if there is none."""
     pending_check: ConsistencyCheck | None = None
     next_check_at: float = 0.0
-    """The time at which the next check is due. While keys are missing: the time at which they count as lost."""
+    """The time at which the next consistency check of the keys is due.
+
+    While a check waits for undelivered keys, it is the time at which their changes count as lost.
+    """
 
     outage: StoreOutage | None = None
 
     @property
     def is_current(self) -> bool:
-        """Whether the keys are known, except for changes that the watch has yet to deliver."""
+        """Whether the local copy of the keys matches etcd, except for changes still on their way."""
         return not self.relist_reason
 
     @property
     def is_watching(self) -> bool:
-        """Whether the store has confirmed the watch."""
+        """Whether etcd has confirmed the watch on the keys."""
         return self.phase is FollowerPhase.WATCHING
 
     @property
     def is_verified(self) -> bool:
-        """Whether the watch works, and no check after an interruption is outstanding."""
+        """Whether the watch is running, and has passed a consistency check since any interruption."""
         return self.is_watching and (not self.is_resumed or self.hashes is None)
 
     def has_valid_lease(self, now: float, rules: LeaseRules) -> bool:
-        """Return whether the lease certainly lasts, so that the owner may act under it."""
+        """Return whether the lease is certainly still valid, with a safety margin before its expiry."""
         return self.lease is not None and now < self.lease.ends_at - compute_lease_margin_s(rules.ttl_s)
 
 
 def compute_lease_margin_s(ttl_s: float) -> float:
-    """Return how long before the end of a lease its owner stops acting under it.
+    """Return the safety margin before a lease's expiry, in which its holder no longer relies on it.
 
     It covers a clock that is wrong by a hundredth, and the time that the stop takes.
     """
@@ -206,7 +242,10 @@ def compute_lease_margin_s(ttl_s: float) -> float:
 def handle_follower_event(
     state: KeyFollower, event: FollowerEvent, now: float, rules: LeaseRules | None = None
 ) -> tuple[KeyFollower, FollowerUpdate]:
-    """Return the state after an event, and its meaning for the owner. Without rules, there is no lease."""
+    """Apply an event, and return the new state and the update for the caller's copy of the keys.
+
+    Without `rules`, there is no lease.
+    """
     match event:
         case ClockAdvanced():
             is_lost = (
@@ -281,7 +320,7 @@ def _handle_lease_event(
 
 
 def lose_lease(state: KeyFollower, lease: int, now: float) -> tuple[KeyFollower, FollowerUpdate]:
-    """Return the state after the store has said that a lease has ended, and what that means for the owner."""
+    """Handle etcd's answer that a lease has ended, and return the new state and the caller's update."""
     if state.lease is None or state.lease.number != lease:
         return state, None
     state = replace(
@@ -346,7 +385,10 @@ def _apply_check_result(
 
 
 def _await_missing_keys(state: KeyFollower, check: ConsistencyCheck, now: float) -> KeyFollower:
-    """Store an answered check. It is over when no key is missing, or when one can no longer be delivered."""
+    """Finish an answered consistency check, or keep it pending until the watch delivers its keys.
+
+    It is over when no key is missing, or when one can no longer be delivered.
+    """
     if not check.missing_keys:
         interval_s = min(
             max(MIN_CHECK_INTERVAL_S, CHECK_INTERVAL_FACTOR * (now - check.requested_at)), MAX_CHECK_INTERVAL_S
@@ -363,12 +405,18 @@ def _hash_entries(entries: Iterable[KeyValue | Deleted]) -> dict[str, int | None
 
 
 def schedule_relisting(state: KeyFollower, reason: str, at: float) -> KeyFollower:
-    """Return the state that lists all keys again, not before `at`. Late answers about them are dropped."""
+    """Return the state with a new listing of all keys scheduled for the time `at` or later.
+
+    Late answers to earlier requests about the keys are dropped.
+    """
     return replace(_interrupt_watch(state, at), relist_reason=reason)
 
 
 def schedule_watch_resumption(state: KeyFollower, at: float) -> KeyFollower:
-    """Return the state in which a new watch continues from the known revision, not before `at`, and is checked."""
+    """Return the state with a new watch from the known revision scheduled for the time `at` or later.
+
+    A consistency check follows the new watch.
+    """
     return replace(_interrupt_watch(state, at), is_resumed=True, checked_revision=0, next_check_at=at)
 
 
@@ -389,13 +437,13 @@ def _interrupt_watch(state: KeyFollower, at: float) -> KeyFollower:
 def take_due_requests(
     state: KeyFollower, now: float, rules: LeaseRules | None = None, *, may_list: bool = True
 ) -> tuple[KeyFollower, list[FollowerRequest]]:
-    """Return the state, and the requests that are due.
+    """Return the new state and the requests that are now due to be sent to etcd.
 
     Args:
         state: the state after an event.
         now: the current time.
-        rules: None: no lease is requested or kept alive.
-        may_list: False: a list waits for a later call.
+        rules: the lease's settings, or None if no lease is requested or kept alive.
+        may_list: whether the keys may be listed now. If not, the listing waits for a later call.
     """
     requests: list[FollowerRequest] = []
     if rules is not None and state.pending_lease_request is None and now >= state.next_lease_request_at:
@@ -425,7 +473,10 @@ def take_due_requests(
 
 
 def list_deadlines(state: KeyFollower, rules: LeaseRules | None = None) -> list[float]:
-    """Return the times at which ClockAdvanced is due, after `take_due_requests` with the same rules."""
+    """Return the times at which the state machine needs a `ClockAdvanced` event.
+
+    Call this after `take_due_requests`, with the same rules.
+    """
     times = [] if state.next_follow_at is None else [state.next_follow_at]
     if rules is not None and state.pending_lease_request is None:
         times.append(state.next_lease_request_at)
@@ -442,18 +493,24 @@ def _may_check(state: KeyFollower) -> bool:
 
 
 def with_outage(state: KeyFollower, reason: str, now: float) -> KeyFollower:
-    """Return the state after a failed request, which may also be a write of the owner."""
+    """Return the state with an etcd outage recorded after a failed request.
+
+    The request may also be a write of the owner.
+    """
     return replace(state, outage=StoreOutage(since=now if state.outage is None else state.outage.since, reason=reason))
 
 
 def clear_resolved_outage(state: KeyFollower) -> KeyFollower:
-    """Return the state without its outage if all requests succeed again. Call it while the owner's writes succeed."""
+    """Return the state with the etcd outage cleared, if the lease and the watch work again.
+
+    Call this while the owner's writes succeed.
+    """
     is_over = state.outage is not None and state.is_lease_healthy and state.is_verified
     return replace(state, outage=None) if is_over else state
 
 
 def compute_retry_delay_s(state: KeyFollower, now: float, *, is_refused: bool) -> float:
-    """Return the delay after a failed request."""
+    """Return the seconds to wait before a failed request to etcd is retried."""
     if is_refused:
         return REFUSED_RETRY_S
     away_s = 0.0 if state.outage is None else now - state.outage.since

@@ -6,24 +6,27 @@ import ipaddress
 from dataclasses import dataclass, field
 
 UNIX_SCHEME = "unix:"
-"""The beginning of a host that is the path of a Unix socket."""
+"""The prefix of a host name that is the path of a Unix socket."""
 
 
 def join_address(host: str, port: int) -> str:
-    """Return `host:port` as a gRPC target. An IPv6 address gets its brackets; a Unix socket has no port."""
+    """Format a host and port as the gRPC target `host:port`.
+
+    An IPv6 address gets its brackets, and a Unix socket has no port.
+    """
     if host.startswith(UNIX_SCHEME):
         return host
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def split_address(address: str) -> tuple[str, int]:
-    """Return the host and the port of a text that `join_address` has made."""
+    """Split a `host:port` address from `join_address` into its host and port."""
     host, _, port = address.rpartition(":")
     return host.strip("[]"), int(port)
 
 
 def is_loopback(host: str) -> bool:
-    """Return whether a name or an address is a loopback one, judged by its text alone."""
+    """Return whether a host is `localhost` or a loopback address, without a DNS lookup."""
     try:
         return host.lower() == "localhost" or ipaddress.ip_address(host).is_loopback
     except ValueError:
@@ -35,7 +38,10 @@ class Location:
     """One service at one address. Two locations are the same if all fields are equal."""
 
     scope: str = ""
-    """The partition of the registry, compared exactly. Clusters of the original have an empty one."""
+    """The namespace of the service's name in the registry, which must match exactly.
+
+    Clusters of the original project have an empty scope.
+    """
     service_name: str
     host_name: str
     port: int
@@ -47,24 +53,27 @@ class Location:
 
     @property
     def address(self) -> str:
-        """`host:port`, as a gRPC target."""
+        """The location's `host:port`, as a gRPC target."""
         return join_address(self.host_name, self.port)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClientTls:
-    """The files with which a client connects to a location by TLS. They are PEM; their paths are absolute."""
+    """The absolute paths of the PEM files with which a client connects to a location by TLS."""
 
     ca_certificate_file: str | None = None
-    """The CAs that the client trusts; None: the system's."""
+    """The file with the CA certificates that the client trusts, or None for the system's."""
     client_certificate: str | None = None
-    """The certificate for a server that asks for one, with its private key unless that has a file of its own."""
+    """The file with the certificate that the client presents if the server asks for one.
+
+    It includes the private key, unless that has a file of its own.
+    """
     client_private_key_file: str | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Registration:
-    """A location together with the incarnation that offers it.
+    """A registry entry with a service's location and the incarnation of the process that serves it.
 
     The replacement of a dead process offers the same location under a new incarnation. A client with a connection to
     the old process must then drop it, and not wait for the backoff of its reconnects.

@@ -6,16 +6,22 @@ from typing import NamedTuple
 
 
 class MemberName(NamedTuple):
-    """The two parts of a member's name."""
+    """A member's name, such as `Worker/2`, split into the agent and the text after the slash."""
 
     agent: str
-    """The name of the member's agent; empty if the text has no slash, and so names no member."""
+    """The name of the member's agent, or an empty string if the parsed text has no slash.
+
+    Such a text names no member.
+    """
     suffix: str
-    """The text after the slash: the member's number, or `*` in a selector. The whole text if it has no slash."""
+    """The text after the slash, which is the member's number or the `*` of a selector.
+
+    It is the whole text if there is no slash.
+    """
 
     @classmethod
     def parse(cls, text: str) -> MemberName:
-        """Return the parts of a name or a selector. This never fails."""
+        """Split a member's name or a selector at its last slash. This never fails."""
         agent, _, suffix = text.rpartition("/")
         return cls(agent, suffix)
 

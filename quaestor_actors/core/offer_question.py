@@ -1,4 +1,4 @@
-"""The questions that a supervisor asks the balancers while it replaces processes that clients use."""
+"""The queries that a supervisor sends to the balancers while it replaces members that clients use."""
 
 from __future__ import annotations
 
@@ -7,43 +7,55 @@ from dataclasses import dataclass
 from quaestor_actors.core.wire_message import WireMessage
 
 MAX_REPLACED_ADDRESSES = 16
-"""The maximum number of replaced members in a question; they stand for all members of their agent."""
+"""The maximum number of addresses of old processes that one `OfferQuestion` lists.
+
+They stand for all members of their agent.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OfferQuestion(WireMessage):
-    """The question whether clients find a new location wherever they find the locations that it replaces.
+    """Asks a balancer whether it offers a new process to all clients that get the ones it replaces.
 
     The answer is an *objection*: a text that says where they do not, or an empty one.
     """
 
     service: str
     address: str
-    """`host:port` of the new process."""
+    """The `host:port` of the new process."""
     replaced: tuple[str, ...] = ()
-    """The addresses of the processes that may stop afterwards."""
+    """The addresses of the old processes, which may stop once the new one is offered."""
 
 
 ServiceAddress = tuple[str, str]
-"""A service, and the address of one of its locations."""
+"""A pair of a service's name and the `host:port` of one of its locations."""
 
 DEPARTED_MEMBERS_ADDRESS = ""
-"""The address that stands for the recent calls of all members that have left a service."""
+"""The pseudo-address under which the recent calls of members that have left a service are counted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CountedCalls(WireMessage):
-    """The calls that one balancer has counted for a location. All counts are 0 if it does not know the location."""
+    """The numbers of finished and failed calls that one balancer has counted for a location.
+
+    All counts are 0 if the balancer does not know the location.
+    """
 
     service: str
     address: str
     source: str = ""
-    """The balancer that has counted. Each counts from its own start, so only its own numbers can be subtracted."""
+    """The identifier of the balancer that has counted the calls.
+
+    Each balancer counts from its own start, so only its own numbers can be subtracted.
+    """
     total: tuple[int, int] = (0, 0)
-    """The number of calls that have ended, and the number of those that have failed."""
+    """The number of finished calls to the location, and how many of them have failed."""
     ejected_for: tuple[int, int] | None = None
-    """The ended and the failed calls because of which the location is ejected; None: it is not ejected."""
+    """The numbers of finished and failed calls that got the location ejected, or None if it is not."""
     is_from_server: bool = False
-    """Whether all balancers count the same calls. Otherwise each host counts those of its own clients."""
+    """Whether the counts come from the server, so that all balancers see the same calls.
+
+    Otherwise each host counts the calls of its own clients.
+    """
     has_affinity: bool = False
-    """Whether the members of the service get different kinds of calls."""
+    """Whether the service routes calls by an affinity key, so its members get different kinds of calls."""

@@ -1,4 +1,4 @@
-"""The health check of members: its kind, its times, and how many failures it takes to replace a member."""
+"""The settings of a member's health check: its kind, its timing and its failure threshold."""
 
 from __future__ import annotations
 
@@ -13,13 +13,19 @@ class ProbeKind(StrEnum):
     """The kind of a health check."""
 
     GRPC = "grpc"
-    """`grpc.health.v1`: `Watch`, or `Check` if the server does not support `Watch`."""
+    """A check by gRPC's health service, with `Watch`, or with `Check` if the server has no `Watch`.
+
+    The service is `grpc.health.v1`.
+    """
     TCP = "tcp"
-    """Whether the port accepts connections. It does not notice a hung process, because the kernel accepts for it."""
+    """A check that the member's port accepts TCP connections.
+
+    It does not notice a hung process, because the kernel accepts for it.
+    """
     HTTP = "http"
-    """Whether GET answers with a status from 200 to 399."""
+    """A check that an HTTP GET is answered with a status from 200 to 399."""
     EXEC = "exec"
-    """Whether a command exits with code 0."""
+    """A check that runs a command, which must exit with code 0."""
     NONE = "none"
     """No check: a member serves as long as its process lives."""
 
@@ -34,17 +40,20 @@ class ProbeSpec:
     command: str = ""
     """The command of an `exec` check, split as in a shell. It may contain `{HostName}` and `{Port}`."""
     interval_s: float | None = None
-    """The time between two checks; None: the cluster's `heartbeat_interval_s`."""
+    """The seconds between two health checks, or None for the cluster's `heartbeat_interval_s`."""
     timeout_s: float | None = None
-    """The deadline of one check; None: the cluster's `response_timeout_s`."""
+    """The seconds that one health check may take, or None for the cluster's `response_timeout_s`."""
     failure_threshold: int = 1
-    """The number of failed checks in a row that make a member unhealthy. It is undiscoverable after the first."""
+    """The number of failed health checks in a row that make a member unhealthy.
+
+    Clients no longer discover the member after the first failure.
+    """
     busy_s: float = 600.0
-    """The seconds after which a busy member that answers no `grpc` check is unhealthy."""
+    """The seconds for which a busy member may leave `grpc` checks unanswered before it is unhealthy."""
 
 
 def can_distinguish_processes(probe: ProbeSpec, environment: Iterable[tuple[str, str]]) -> bool:
-    """Return whether a health check can ask one of two processes that share a port.
+    """Return whether a health check can target one specific process of two that share a port.
 
     Args:
         probe: The health check.

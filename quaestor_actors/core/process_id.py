@@ -1,4 +1,4 @@
-"""The identity of a process, which also holds after its pid was reused."""
+"""Identifies a process unambiguously, even after its pid has been reused."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""When a process is restarted, and when its supervisor gives up, in the words of OTP's supervisor.
+"""The restart policies of processes and the limits at which a supervisor gives up, as in OTP.
 
 Source: https://www.erlang.org/doc/apps/stdlib/supervisor (child specification, supervision flags).
 """
@@ -13,29 +13,29 @@ from quaestor_actors.util.backoff import grow_delay
 
 
 class RestartType(StrEnum):
-    """Which ends of a process lead to a restart."""
+    """The policy that says after which kinds of exit a process is restarted."""
 
     PERMANENT = "permanent"
     """The process is restarted after every end."""
     TRANSIENT = "transient"
-    """It is restarted after an exit code other than 0, or after a signal that the supervisor did not send."""
+    """The process is restarted after a nonzero exit code, or a signal that the supervisor did not send."""
     TEMPORARY = "temporary"
     """The process is never restarted."""
 
 
 class Strategy(StrEnum):
-    """Which other processes restart together with one that ended."""
+    """The restart strategy, which says which sibling processes restart together with one that ended."""
 
     ONE_FOR_ONE = "one_for_one"
     """No other process restarts."""
     ONE_FOR_ALL = "one_for_all"
     """All other processes restart."""
     REST_FOR_ONE = "rest_for_one"
-    """The processes after the one that ended restart, in the order of the specification."""
+    """The processes that come after the ended one in the configuration restart, too."""
 
 
 class AutoShutdown(StrEnum):
-    """When a supervisor stops in order because significant children have done their work."""
+    """When a supervisor shuts down cleanly because its `significant` children have finished."""
 
     NEVER = "never"
     ANY_SIGNIFICANT = "any_significant"
@@ -44,7 +44,7 @@ class AutoShutdown(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Intensity:
-    """More than `limit` restarts within `period_s` make a supervisor give up."""
+    """The restart limit: a supervisor gives up after more than `limit` restarts within `period_s`."""
 
     limit: int
     period_s: float
@@ -56,7 +56,10 @@ class Intensity:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Backoff:
-    """The delays between restarts: none before the first, then `initial_s`, growing by `factor` up to `cap_s`."""
+    """The settings of the exponential backoff between restarts.
+
+    There is no delay before the first restart. Then it is `initial_s`, and grows by `factor` up to `cap_s`.
+    """
 
     initial_s: float = 0.5
     factor: float = 2.0
@@ -85,12 +88,12 @@ def compute_jitter_factor(fraction: float, draw: float) -> float:
 
 
 def derive_random_for_name(draw: float, name: str) -> float:
-    """Return a random number from 0 to 1 for one name, derived from a number that several of them share."""
+    """Derive a random number from 0 to 1 for `name` from a random number that several names share."""
     return (draw + zlib.crc32(name.encode()) / 2**32) % 1.0
 
 
 MAX_TAKEOVER_GAP_S = 10.0
-"""The longest gap between two takeovers of one series.
+"""The longest time between two takeovers of an etcd lease that still counts towards a crash loop.
 
 It exceeds every delay before a restart. A process that has lived this long, or as long as a lease, has worked.
 """
@@ -99,7 +102,9 @@ CRASH_LOOP_TAKEOVERS = 5
 
 @dataclass(frozen=True, slots=True)
 class Takeovers:
-    """A series of processes, each of which inherited a lease soon after the previous one. Times are seconds.
+    """Counts processes that took over the same etcd lease in quick succession, to detect a crash loop.
+
+    Times are seconds.
 
     Each renews the lease before it knows which keys are outdated. If all crash, those keys would stay for ever.
     """
@@ -110,15 +115,18 @@ class Takeovers:
 
     @property
     def duration_s(self) -> float:
-        """The seconds from the first to the last takeover of the series."""
+        """The seconds from the first to the last takeover of the lease in this series."""
         return self.last_at - self.first_at
 
     def add(self, now: float, ttl_s: float) -> Takeovers:
-        """Return the series with one more process. After a longer gap, or a reboot, a new series begins."""
+        """Return the series with another takeover of the lease counted at `now`.
+
+        After a longer gap, or a reboot, a new series begins.
+        """
         if self.count and 0 <= now - self.last_at <= min(ttl_s, MAX_TAKEOVER_GAP_S):
             return Takeovers(self.count + 1, self.first_at, now)
         return Takeovers(1, now, now)
 
     def is_crash_loop(self, ttl_s: float) -> bool:
-        """Return whether many processes in a row have kept the lease alive for longer than its TTL."""
+        """Return whether a series of short-lived processes has kept the lease alive for longer than its TTL."""
         return self.count >= CRASH_LOOP_TAKEOVERS and self.duration_s > ttl_s

@@ -1,4 +1,6 @@
-"""The number that is added to the store's revisions before a user sees them, as tokens or as revisions of states.
+"""The offset added to etcd's revisions, so that fencing tokens keep growing after a restore.
+
+It is added before a user sees a revision, as a token or as the revision of a state.
 
 A new etcd counts from 1, and its API cannot set the revision. So a restore writes an offset into a key beside the keys
 that a peers daemon or a coordinator follows. Without a restore there is no such key, and the offset is 0.
@@ -11,23 +13,31 @@ import re
 from quaestor_actors.core.store import Deleted, KeyValue
 
 NO_REVISION = -1
-"""A revision that no key has, so a condition on it fails."""
+"""A revision that no etcd key has, so that a transaction that compares with it fails."""
 
 _OFFSET_PATTERN = re.compile("[0-9]{1,18}")
 
 
 def read_offset(entry: KeyValue | Deleted | None) -> int:
-    """Return the offset in a key; 0: the key is missing, or another program has overwritten it."""
+    """Return the revision offset that an etcd key holds, or 0 if the key is missing or invalid.
+
+    It is invalid if another program has overwritten it.
+    """
     return int(entry.value) if isinstance(entry, KeyValue) and _OFFSET_PATTERN.fullmatch(entry.value) else 0
 
 
 def to_revision(number: int, offset: int) -> int:
-    """Return the store's revision for a user's number; `NO_REVISION`: the number is from before the last restore."""
+    """Convert a revision that a user has seen back to etcd's own, by subtracting the offset.
+
+    Return `NO_REVISION` if the number is from before the last restore.
+    """
     return number - offset if number > offset else NO_REVISION
 
 
 def choose_offset(now: float, highest: int) -> int:
-    """Return the offset for a restore: the time in microseconds, unless a number is known to be higher.
+    """Choose the revision offset for a restored etcd, above all revisions that users have seen.
+
+    It is the time in microseconds, unless a number is known to be higher.
 
     The numbers that were handed out between a backup and the loss are unknown. But no etcd makes a million changes a
     second, so they are below the current time, whether they have counted from 1 or from an earlier restore.

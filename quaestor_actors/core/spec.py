@@ -22,16 +22,22 @@ from quaestor_actors.core.probe import ProbeSpec
 from quaestor_actors.core.restart import AutoShutdown, Backoff, Intensity, RestartType, Strategy
 
 LOAD_BALANCER = "LoadBalancer"
-"""The agent type of the load balancer. Without an executable, it is an actor of the tree."""
+"""The agent type of the load balancer.
+
+An agent of this type without an executable is the built-in balancer, which runs as an actor.
+"""
 
 KEY_VALUE_STORE = "KeyValueStore"
 """The agent type of etcd."""
 
 WORKER = "Worker"
-"""The agent type of the balanced services in the load balancer's own configuration."""
+"""The agent type of a service to balance in the load balancer's own configuration file."""
 
 UNLIMITED = -1
-"""The value for "no resource limit". From Python 3.15 on, `resource.RLIM_INFINITY` is another number."""
+"""The value of a resource limit (`rlimits`) that means no limit.
+
+From Python 3.15 on, `resource.RLIM_INFINITY` is another number.
+"""
 
 BYTES_PER_MEGABYTE = 1_000_000
 SECONDS_PER_HOUR = 3600
@@ -43,7 +49,7 @@ ADMIN_PORT = 7071
 """The default port on which a host's actors accept messages from other hosts."""
 
 BALANCER_SERVICE = "ServiceDiscoveryGrpc"
-"""The service name under which the balancer answers health checks, beside the empty one."""
+"""The service name under which the balancer answers gRPC health checks, besides the empty name."""
 
 # Users import these from here.
 COOKIE_VARIABLE = environment.COOKIE_VARIABLE
@@ -58,11 +64,11 @@ class ShutdownAction(StrEnum):
     NONE = "none"
     """The members keep running, and the next start of the cluster adopts them."""
     KILL = "kill"
-    """The members get the stop signal, and SIGKILL at the deadline."""
+    """The members get the stop signal, and then SIGKILL if they have not exited by the deadline."""
 
 
 class ApplyChanges(StrEnum):
-    """When a changed configuration takes effect."""
+    """Whether a changed configuration takes effect automatically or on an operator's command."""
 
     AUTOMATIC = "automatic"
     """A change takes effect as soon as its files are saved."""
@@ -71,19 +77,19 @@ class ApplyChanges(StrEnum):
 
 
 class FailedChange(StrEnum):
-    """The reaction when a new process fails with a changed configuration."""
+    """What the cluster does when a member fails with a changed configuration."""
 
     ROLL_BACK = "roll_back"
-    """The last good configuration is in force again."""
+    """The cluster rolls back to the last good configuration."""
     PAUSE = "pause"
-    """Members that already have the new configuration keep it, until an operator decides."""
+    """The rollout stops until an operator decides, and updated members keep the new configuration."""
 
 
 class IncidentKind(StrEnum):
     """The kinds of incidents that receivers are notified of."""
 
     GIVEN_UP = "given_up"
-    """The cluster no longer tries to start a member, an agent or an actor, or stops because of one."""
+    """The cluster has stopped restarting a member, an agent or an actor, or shuts down because of one."""
     UNHEALTHY = "unhealthy"
     """A member or an actor does not serve, or fails again and again."""
     HOST_LOST = "host_lost"
@@ -95,7 +101,7 @@ class IncidentKind(StrEnum):
     JOB_FAILED = "job_failed"
     """A run of a job has failed, or was missed."""
     ETCD_SPACE = "etcd_space"
-    """The database of etcd is full, or nearly."""
+    """etcd's database is full, or nearly full."""
 
 
 class MissedRuns(StrEnum):
@@ -111,61 +117,73 @@ class OverlappingRuns(StrEnum):
 
     SKIP = "skip"
     QUEUE = "queue"
-    """One more run follows when the current one has ended."""
+    """The due run is queued, and starts when the current run has ended."""
     REPLACE = "replace"
-    """The current run is stopped, and the next one follows."""
+    """The current run is stopped, and then the due run starts."""
 
 
 class Condition(StrEnum):
     """The condition that an agent must meet before another one that depends on it may start."""
 
     STARTED = "started"
-    """Every member has a process, or has completed."""
+    """Every member of the awaited agent has a running process, or has completed."""
     SERVING = "serving"
-    """Every member serves."""
+    """Every member of the awaited agent passes its health check."""
     COMPLETED = "completed"
-    """Every member has ended by itself, normally."""
+    """Every member of the awaited agent has exited by itself, successfully."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RestartSpec:
-    """What happens after the unexpected end of a member."""
+    """The settings for restarting an agent's members after they exit unexpectedly."""
 
     type: RestartType = RestartType.PERMANENT
     strategy: Strategy = Strategy.ONE_FOR_ONE
     intensity: Intensity | None = None
-    """The restart limit for all members together; None: only each member's limit of failed starts counts."""
+    """The limit on restarts of all members together, or None if there is no such limit.
+
+    With None, only each member's limit of failed starts counts.
+    """
     backoff: Backoff = field(default_factory=Backoff)
     auto_shutdown: AutoShutdown = AutoShutdown.NEVER
-    """The rule that stops the agent in order when members have done their work. Every member is significant."""
+    """The rule for shutting the agent down cleanly when any or all of its members have finished.
+
+    Every member is significant.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StopSpec:
-    """How a member is stopped."""
+    """The settings for stopping a member: the drain time, the signal and the deadline."""
 
     signal: str = "SIGTERM"
     """The name of the stop signal."""
     drain_s: float = 10.0
-    """The seconds that requests may take between deregistration and the stop signal; 0: the signal comes at once."""
+    """The seconds for running requests to finish between a member's deregistration and its stop signal.
+
+    With 0, the signal comes at once.
+    """
     deadline_s: float | None = None
-    """The seconds from the stop signal to SIGKILL; None: the cluster's `shutdown_deadline_s`."""
+    """The seconds from the stop signal to SIGKILL, or None for the cluster's `shutdown_deadline_s`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RecyclingSpec:
-    """When a healthy member is replaced."""
+    """The settings for when and how healthy members are replaced, such as by age or memory use."""
 
     interval_s: float = 0.0
-    """The age at which an idle member is replaced, varied by a tenth; 0 means never."""
-    memory_bytes: int = 0
-    """The resident memory above which an idle member is replaced; 0 means never."""
-    max_unavailable: int = 1
-    """The number of members that may be down at once for recycling or a changed specification."""
-    max_surge: int | None = None
-    """The number of members that may have a successor that serves before they end.
+    """The age in seconds at which an idle member is replaced, or 0 for never.
 
-    0: they end first; None: `core.agent.rules` decides.
+    The age varies by a tenth.
+    """
+    memory_bytes: int = 0
+    """The resident memory in bytes above which an idle member is replaced, or 0 for no limit."""
+    max_unavailable: int = 1
+    """The number of members that may be down at once while they are recycled or reconfigured."""
+    max_surge: int | None = None
+    """The number of members whose new process may start beside the old one during a replacement.
+
+    With 0, the old process ends first. With None, `core.agent.rules` decides.
     """
     settle_s: float = 5.0
     """The seconds that the first member with a changed specification must serve before the others follow."""
@@ -173,31 +191,31 @@ class RecyclingSpec:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OutputSpec:
-    """The log file with a member's standard output and error."""
+    """The rotation settings of the log file with a member's standard output and error."""
 
     max_bytes: int = 10_000_000
-    """The size at which the log file is rotated; 0 means never."""
+    """The size in bytes at which the log file is rotated, or 0 for never."""
     files: int = 5
     """The number of rotated files that are kept."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobSpec:
-    """When a job runs."""
+    """The schedule of a job, with its policies for missed, overlapping and overlong runs."""
 
     schedule: str | None = None
-    """The five fields of cron; None: the job runs only when an operator asks."""
+    """The job's cron expression, or None if the job runs only when an operator starts it."""
     time_zone: str | None = None
-    """A name of the IANA database; None: the zone of the machine."""
+    """The IANA name of the schedule's time zone, or None for the machine's time zone."""
     missed: MissedRuns = MissedRuns.SKIP
     overlapping: OverlappingRuns = OverlappingRuns.SKIP
     max_run_s: float | None = None
-    """The seconds after which a run is stopped and counts as failed; None: there is no limit."""
+    """The seconds after which a run is stopped and counts as failed, or None for no limit."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Slot:
-    """One member of a floating agent, on whichever host."""
+    """Identifies one member of a floating agent by agent and number, independently of its host."""
 
     agent: str
     number: int
@@ -210,173 +228,244 @@ class Slot:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Floating:
-    """An agent whose members may run on any of several hosts."""
+    """The placement settings of a floating agent, whose members may run on any of several hosts."""
 
     agent: str
     count: int
     spread: bool = True
     """Whether a host gets a second member only when every other host has one."""
     prefer: tuple[str, ...] = ()
-    """The preferred hosts, the best first. A preference does not move a member that runs."""
+    """The names of the hosts on which members are preferably placed, with the best one first.
+
+    A preference does not move a member that runs.
+    """
 
     @property
     def slots(self) -> list[Slot]:
-        """The slots of the agent, one for each member."""
+        """One `Slot` for each member of the floating agent."""
         return [Slot(self.agent, number) for number in range(1, self.count + 1)]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentSpec:
-    """One kind of service, and how many processes of it run.
+    """The specification of an agent: its program, its number of members, and how they are supervised.
 
     `core.keys.agent` declares which key fills a field, and whether a change of it replaces the members.
     """
 
     agent_type: str
     executable: str | None = None
-    """The program's absolute path; None for the built-in balancer, and for services that run outside the cluster."""
+    """The absolute path of the members' program, or None if the cluster starts no process.
+
+    That is so for the built-in balancer, and for services that run outside the cluster.
+    """
     arguments: str = ""
-    """The command line as one string, split as a shell does. `{HostName}` and `{Port}` stand for the member's own."""
+    """The program's arguments as one string, which is split as a shell does.
+
+    `{HostName}` and `{Port}` stand for the member's own host name and port.
+    """
     environment: tuple[tuple[str, str], ...] = field(default=(), repr=False)
-    """The variables, in which `{HostName}` and `{Port}` are replaced. They may hold secrets, so no log has them."""
+    """The members' environment variables, in which `{HostName}` and `{Port}` are replaced.
+
+    They may hold secrets, so no log has them.
+    """
     process_count: int = 1
-    """The number of members on each of the agent's hosts; for a floating agent, on all hosts together."""
+    """The number of members on each of the agent's hosts, or on all hosts together if it floats."""
     hosts: tuple[str, ...] = ()
-    """The names of the hosts that run the agent; empty: all hosts of the cluster."""
+    """The names of the hosts that run the agent, or an empty tuple for all hosts of the cluster."""
     floating: Floating | None = None
-    """How its members are placed on hosts; None: it does not float, and each of its hosts runs all members."""
+    """The settings for placing floating members on hosts, or None if the agent does not float.
+
+    With None, each of the agent's hosts runs all members.
+    """
     numbers: tuple[int, ...] | None = None
-    """The numbers of the members on this host; None: all. A floating agent begins with none, and gets them later."""
+    """The numbers of the members that run on this host, or None for all of them.
+
+    A floating agent begins with none, and gets them later.
+    """
     tokens: tuple[int, ...] = ()
-    """For a floating agent, the fencing token of each of `numbers`. It is greater than the one of the host before."""
+    """The fencing token of each floating member on this host, in the order of `numbers`.
+
+    Each token is greater than the one of the member's previous host.
+    """
     ports: tuple[int, ...] = ()
-    """The port of each member; empty: every start takes a free port."""
+    """The port of each member, or an empty tuple if every start takes a free port."""
     host_name: str = "localhost"
     use_tls: bool = False
     tls: ClientTls = field(default_factory=ClientTls)
     """The TLS files for connections to the members, which apply with `use_tls`."""
     service_names: tuple[str, ...] = ()
-    """The services to health-check and register; empty: the health of the whole server (`""`) is checked."""
+    """The names of the gRPC services that are health-checked and registered for each member.
+
+    If there are none, the health of the whole server (`""`) is checked.
+    """
     working_directory: str | None = None
-    """The directory in which members start; None: the one in which the cluster was launched."""
+    """The directory in which members start, or None for the one in which the cluster was launched."""
     user: str | None = None
-    """The user's name or number; None: the launcher's user. Only root can start members as another user."""
+    """The name or uid of the user that members run as, or None for the launcher's user.
+
+    Only root can start members as another user.
+    """
     umask: int | None = None
     rlimits: tuple[tuple[str, int], ...] = ()
-    """Soft and hard limits by their names in getrlimit(2), in lower case without `RLIMIT_`, e.g. `nofile`."""
+    """The members' resource limits, as pairs of a name such as `nofile` and a value.
+
+    The value is both the soft and the hard limit. The names are those of getrlimit(2), in lower case without `RLIMIT_`.
+    """
     output: OutputSpec = field(default_factory=OutputSpec)
     probe: ProbeSpec = field(default_factory=ProbeSpec)
     startup_deadline_s: float = 8.0
     """The seconds that a process may take from its start until it serves."""
     start_concurrency: int | None = None
-    """The number of members that may be starting at the same time; None: four for each CPU."""
+    """The number of members that may be starting at the same time, or None for four per CPU."""
     depends_on: tuple[tuple[str, Condition], ...] = ()
-    """Agents by type, each with the condition that it must meet before a member of this one starts."""
+    """The agents that this agent waits for before its members start, each with the condition to meet."""
     restart: RestartSpec = field(default_factory=RestartSpec)
     stop: StopSpec = field(default_factory=StopSpec)
     recycling: RecyclingSpec = field(default_factory=RecyclingSpec)
     essential: bool = False
-    """Whether the cluster exits with code 1 if the agent gives up."""
+    """Whether the cluster exits with code 1 if the agent is given up."""
     significant: bool = False
-    """Whether the agent counts for the cluster's `auto_shutdown`."""
+    """Whether the agent's completion can trigger the cluster's `auto_shutdown`."""
     exclude_from_registry: bool = False
     shutdown_action: ShutdownAction = ShutdownAction.NONE
     release: str | None = None
-    """The target of the link through which the configuration and its programs are reached; None: there is no link."""
+    """The release directory that the symbolic link to the configuration and its programs points to.
+
+    It is None if there is no such link.
+    """
     places: tuple[str, ...] = field(default=(), compare=False)
-    """The paths at which the program may appear, best first, if it was missing when the configuration was read."""
+    """The paths at which the executable may appear later, if it was missing at load time.
+
+    The best path comes first.
+    """
     links: tuple[tuple[str, str], ...] = field(default=(), compare=False)
-    """The symbolic links in the path of the configuration, the last one first; set together with `release`.
+    """The symbolic links in the path of the configuration directory, each with its target.
+
+    The last link comes first. They are set together with `release`.
 
     Each has the target that it had when the configuration was read.
     """
     secrets: tuple[tuple[str, str], ...] = field(default=(), repr=False)
-    """The variables from `envFile`. They reach the members unchanged, and nothing shows their values."""
+    """The environment variables from `envFile`, which are treated as secrets.
+
+    They reach the members unchanged, and nothing shows their values.
+    """
     missing_env_file: str | None = None
-    """An `envFile` that was missing when the configuration was read. No member starts without it."""
+    """The path of an `envFile` that was missing at load time, which keeps all members from starting."""
     job: JobSpec | None = None
-    """The schedule of the agent's one member; None: the agent is a service, whose members run all the time."""
+    """The schedule if the agent is a job, or None if it is a service whose members run all the time.
+
+    A job has one member.
+    """
     memory_limit_bytes: int | None = None
-    """The memory limit of each member with all its children; None: no limit."""
+    """The memory limit in bytes for each member with all its child processes, or None for no limit."""
     cpu_limit: float | None = None
-    """The number of CPUs that each member with all its children may use, e.g. 0.5; None: no limit."""
+    """The number of CPUs that each member and its children may use, such as 0.5, or None for no limit."""
     limit_places: tuple[tuple[str, str], ...] = field(default=(), compare=False)
-    """The keys of the memory and CPU limits, each with its place in the file. Only a launcher knows if they work."""
+    """The names of the memory and CPU limit keys that are set, each with its position in the file.
+
+    Only a launcher knows whether the limits work.
+    """
     never_run_twice: bool = False
     """Whether a member's process must end before its next one starts, because both would use the same data."""
     max_run_s: float | None = None
-    """The seconds that a one-off step may run in a change; None: the default. A job has its limit in `job`."""
+    """The seconds that a one-off step may run during a change, or None for the default.
+
+    A job has its limit in `job`.
+    """
     step_digest: str = field(default="", compare=False)
-    """The digest of a floating one-off step, equal on all hosts that share its run; empty for other agents."""
+    """The hash by which hosts recognise the same run of a floating one-off step.
+
+    It is equal on all hosts that share the run, and empty for other agents.
+    """
     is_program_found: bool = field(default=False, compare=False)
-    """Whether the user named no etcd program, so that each start chooses one, which need not be `executable`."""
+    """Whether the etcd executable is searched for at each start, because the user has named none.
+
+    The one that is found need not be `executable`.
+    """
 
     @property
     def is_builtin_balancer(self) -> bool:
-        """Whether this agent is the balancer actor of the tree, and has no processes."""
+        """Whether this agent is the built-in balancer, which runs as an actor and has no member processes."""
         return self.agent_type == LOAD_BALANCER and self.executable is None
 
     @property
     def has_limits(self) -> bool:
-        """Whether each member needs a control group of its own."""
+        """Whether the agent has a memory or CPU limit, so that each member needs its own cgroup."""
         return self.memory_limit_bytes is not None or self.cpu_limit is not None
 
     @property
     def members(self) -> dict[str, int]:
-        """The members on this host: their names and numbers."""
+        """The number of each of the agent's members on this host, by the member's name."""
         numbers = range(1, self.process_count + 1) if self.numbers is None else self.numbers
         return {str(MemberName.build(self.agent_type, number)): number for number in numbers}
 
     def token(self, number: int) -> int | None:
-        """Return the fencing token of a member; None: it does not float, or must not run here."""
+        """Return the fencing token of a member, or None if it does not float or must not run on this host."""
         return dict(zip(self.numbers or (), self.tokens, strict=False)).get(number)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ActorSpec:
-    """A user actor, in the tree of each of its hosts; `core.tree.user_actor_hosts` decides which these are."""
+    """The specification of a user's actor class, which runs in the supervision tree of its hosts.
+
+    `core.tree.user_actor_hosts` decides which hosts these are.
+    """
 
     name: str
     class_name: str
-    """`package.module:Class`, a subclass of `quaestor_actors.actor.Actor`."""
+    """The actor's class as `package.module:Class`, a subclass of `quaestor_actors.actor.Actor`."""
     folder: str | None = None
-    """The last directory in which the actor's module is searched; None: there is no such directory."""
+    """An extra directory that is searched last for the actor's module, or None if there is none."""
     settings: Mapping[str, Any] = field(default_factory=dict, repr=False, hash=False)
-    """The arguments of the class, by name: text, numbers, booleans, lists and mappings. They may hold secrets."""
+    """The keyword arguments for the actor's class.
+
+    They are text, numbers, booleans, lists and mappings, and may hold secrets.
+    """
     hosts: tuple[str, ...] = ()
-    """The names of the hosts that run the actor; empty: all hosts with the capabilities that it requires."""
+    """The names of the hosts that run the actor, or empty for all with the required capabilities."""
     requires: tuple[str, ...] = ()
-    """The capabilities that a host must have. Without `hosts` in the cluster they have no effect."""
+    """The capabilities that a host must have to run the actor.
+
+    Without `hosts` in the cluster they have no effect.
+    """
     restart: RestartType = RestartType.PERMANENT
     intensity: Intensity | None = None
-    """The restart limit beyond which the actor is given up; None: there is no limit."""
+    """The restart limit beyond which the actor is given up, or None for no limit."""
     essential: bool = False
     """Whether the cluster exits on this host, with code 1, if the actor is given up."""
     release: str | None = None
-    """The target of the link through which the configuration and its programs are reached; None: there is no link."""
+    """The release directory that the symbolic link to the configuration and its programs points to.
+
+    It is None if there is no such link.
+    """
 
     @property
     def made_of(self) -> tuple[Any, ...]:
-        """The values whose change replaces the actor."""
+        """The actor's class, directory, release and settings, a change of which replaces the actor."""
         return self.class_name, self.folder, self.release, self.settings
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class XdsSpec:
-    """The control plane for gRPC's own clients. Its address and certificate are those of the balancer."""
+    """The settings of the xDS server, by which plain gRPC clients discover services.
+
+    Its address and certificate are those of the balancer.
+    """
 
     port: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DnsSpec:
-    """The address at which DNS names the healthy locations."""
+    """The settings of the DNS server that resolves service names to healthy locations."""
 
     port: int
     host: str = "127.0.0.1"
-    """The local address to listen on, or a name for it."""
+    """The local IP address or host name on which the DNS server listens."""
     domain: str = "quaestor"
-    """The domain below which the services are."""
+    """The DNS domain under which the services' names are resolved."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -386,63 +475,87 @@ class ServiceSpec:
     name: str
     """The name of the service as in xDS: `Greeter`, or `prod/Greeter` in the scope `prod`."""
     affinity_key: str | None = None
-    """A metadata key in lower case. Calls with the same value go to the same member."""
+    """The lower-case name of the gRPC metadata key whose equal values route calls to the same member."""
     same_host_first: bool = False
     """Whether calls go to members on the client's host until those are full."""
     slow_start_s: float = 0.0
-    """The time in which a new member's share of the calls grows to that of the others."""
+    """The seconds over which a new member's share of the calls grows to that of the others."""
     request_capacity: int | None = None
-    """The capacity of each member that reports none. With it, `DiscoverTopServices` offers such members."""
+    """The request capacity that is assumed for a member that reports none.
+
+    With it, `DiscoverTopServices` offers such members.
+    """
     xds_retries: int = 4
     """The maximum number of times that an xDS client repeats a call. gRPC allows no more than 4."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BalancerSpec:
-    """The look-aside load balancer: where it listens, and how it ranks locations."""
+    """The settings of the load balancer, such as where it listens and how it ranks locations.
+
+    It is a look-aside balancer.
+    """
 
     host_name: str = "localhost"
     port: int = 5150
     frontends: int = 1
-    """The number of processes that share the port. Each answers by itself, and tells the others its hand-outs."""
+    """The number of balancer processes that share the port.
+
+    Each answers by itself, and tells the others its hand-outs.
+    """
     certificate: str | None = None
     private_key_file: str | None = None
     enforce_mutual_tls: bool = False
     ca_certificate_file: str | None = None
-    """The CA that signs trusted clients and services, unless an agent names another one; None: the system's."""
+    """The CA file for verifying clients and services, or None for the system's CAs.
+
+    An agent may name another one.
+    """
     response_timeout_s: float = 2.0
     """The seconds within which a location must answer, or it is left out of the answers."""
     recently_used_timeout_s: float = 5.0
-    """The seconds for which a location ranks behind the others after it was assigned."""
+    """The seconds for which a location ranks behind the others after it was handed out to a client."""
     ranking: str = "least_loaded"
-    """The ranking: `least_loaded`, `original`, an entry point's name, or `package.module:Class`."""
+    """The name of the algorithm that ranks locations, such as `least_loaded`.
+
+    It may also be `original`, an entry point's name, or `package.module:Class`.
+    """
     load_report_max_age_s: float = 60.0
-    """The age of a location's last report beyond which its load counts as unknown."""
+    """The age in seconds beyond which a location's last load report is ignored.
+
+    Its load then counts as unknown.
+    """
     xds: XdsSpec | None = None
     dns: DnsSpec | None = None
     agents: tuple[AgentSpec, ...] = ()
-    """The agents of the balancer's file. `Worker`s are the registry if there is no other; `KeyValueStore` is etcd."""
+    """The external services and etcds that the balancer's own file lists as agents.
+
+    The `Worker`s are the registry if there is no other. A `KeyValueStore` is etcd.
+    """
     services: tuple[ServiceSpec, ...] = ()
-    """The services with settings of their own."""
+    """The balancing settings of the services that do not use the defaults."""
 
     def find_service(self, name: str) -> ServiceSpec:
-        """Return the settings of a service, by its name in xDS."""
+        """Return the balancing settings of a service by its xDS name, or the defaults if it has none."""
         return next((each for each in self.services if each.name == name), None) or ServiceSpec(name=name)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoreSpec:
-    """An etcd that holds the registry of several machines."""
+    """The settings for connecting to an etcd that holds the registry of several machines."""
 
     endpoints: tuple[tuple[str, int], ...]
-    """Host and port of each of its members; the first one that answers is used."""
+    """The host and port of each etcd member, of which the first that answers is used."""
     use_tls: bool = False
     tls: ClientTls = field(default_factory=ClientTls)
     """The TLS files for connections to etcd, which apply with `use_tls`."""
     user: str | None = None
-    """The etcd user; None: the user that the environment names, if any."""
+    """The etcd user, or None for the user that the environment names, if any."""
     password_file: str | None = None
-    """The absolute path of the password file, read at each authentication; None: the environment has the password."""
+    """The absolute path of the file with etcd's password, or None to take it from the environment.
+
+    The file is read at each authentication.
+    """
     lease_ttl_s: float = 10.0
     """The seconds after which the registrations of a failed host vanish."""
 
@@ -453,23 +566,23 @@ class MetricsSpec:
 
     port: int
     host: str = "127.0.0.1"
-    """The local address to listen on, or a name for it."""
+    """The local IP address or host name on which the metrics server listens."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ApiSpec:
-    """The address at which programs find the HTTP API, and the rules for its clients."""
+    """The settings of the HTTP API: its address, its certificate and its tokens file."""
 
     port: int
     host: str = "127.0.0.1"
-    """The local address to listen on, or a name for it."""
+    """The local IP address or host name on which the API listens."""
     host_names: tuple[str, ...] = ()
     """The names, besides `host`, by which clients may reach the API."""
     certificate: str | None = None
-    """The file with the server's certificate; None: the API uses no TLS."""
+    """The file with the API server's certificate, or None if the API uses no TLS."""
     private_key_file: str | None = None
     tokens_file: str | None = None
-    """The absolute path of the tokens file; None: only the cluster's own token is valid."""
+    """The absolute path of the API's tokens file, or None if only the cluster's own token is valid."""
 
     @property
     def url(self) -> str:
@@ -479,17 +592,20 @@ class ApiSpec:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WebhookSpec:
-    """An HTTP request for each message. Texts may have the placeholders of `core.alerts.wording`."""
+    """The settings of a webhook that gets an HTTP request for each alert.
+
+    Texts may have the placeholders of `core.alerts.wording`.
+    """
 
     url: str = field(repr=False)
     headers: tuple[tuple[str, str], ...] = field(default=(), repr=False)
     body: Any = field(default=None, repr=False, hash=False)
-    """The request body as plain data, sent as JSON; None: the message's own document."""
+    """The data that is sent as the request's JSON body, or None for the alert's default document."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MailSpec:
-    """A mail for each message."""
+    """The settings for sending each alert as an email."""
 
     host: str
     """The SMTP server."""
@@ -497,9 +613,9 @@ class MailSpec:
     sender: str
     to: tuple[str, ...]
     user: str | None = None
-    """The user at the SMTP server; None: the server needs no login."""
+    """The user name for the SMTP server, or None if the server needs no login."""
     password: str = field(default="", repr=False)
-    """The placeholder of the password: `{secret:NAME}`."""
+    """A `{secret:NAME}` placeholder that refers to the SMTP password in the secrets file."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -508,14 +624,14 @@ class ReceiverSpec:
 
     name: str
     program: tuple[str, ...] = ()
-    """A command, whose first word is an absolute path."""
+    """The command line that is run for each alert, with the program's absolute path first."""
     webhook: WebhookSpec | None = None
     mail: MailSpec | None = None
     secrets_file: str | None = None
     """Absolute path of the file with the values of `{secret:NAME}`."""
     incidents: tuple[IncidentKind, ...] = tuple(IncidentKind)
     agents: tuple[str, ...] = ()
-    """The agents and actors whose incidents count; none: all incidents."""
+    """The agents and actors whose incidents this receiver gets, or an empty tuple for all incidents."""
     unhealthy_s: float = 60.0
     """The seconds for which something must be unhealthy, lost or down before it is an incident."""
 
@@ -526,19 +642,19 @@ class HostSpec:
 
     name: str
     address: str
-    """The IPv4 address by which the other hosts reach it."""
+    """The IPv4 address by which the other hosts reach this host."""
     admin_port: int = ADMIN_PORT
     capabilities: tuple[str, ...] = ()
-    """Names that the user gives to what this host can do; user actors may require them."""
+    """The user's labels for what this host can do, which user actors may require."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterSpec:
-    """Everything that one launcher keeps running on one machine."""
+    """The specification of a cluster as one host sees it, with everything that its launcher runs."""
 
     name: str
     hosts: tuple[HostSpec, ...] = ()
-    """All machines of the cluster; none: the cluster is on this machine alone."""
+    """All hosts of the cluster, or an empty tuple if the cluster runs on this machine alone."""
     host: str = ""
     """The name of this machine among `hosts`; empty if there are none."""
     allowed_networks: tuple[str, ...] = ()
@@ -549,55 +665,73 @@ class ClusterSpec:
     A cookie in the environment comes first; without either, a single machine makes its own.
     """
     heartbeat_interval_s: float = 30.0
-    """The period of regular health checks. They back up the changes that services report themselves."""
+    """The seconds between two regular health checks of a member.
+
+    The checks back up the changes that services report themselves.
+    """
     response_timeout_s: float = 5.0
-    """The deadline of one health check."""
+    """The seconds that one health check may take."""
     shutdown_deadline_s: float = 45.0
     """The seconds from the stop signal to SIGKILL; 0 kills at once."""
     startup_retries: int = 25
     """The number of failed starts in a row that a member may have before it is given up."""
     strategy: Strategy = Strategy.ONE_FOR_ONE
-    """The rule for which agents restart together with one that gave up."""
+    """The restart strategy that says which other agents restart together with one that gave up."""
     intensity: Intensity = field(default_factory=lambda: Intensity(limit=0, period_s=60.0))
-    """The limit on restarts of agents that gave up. Beyond it, such an agent stays failed."""
+    """The limit on how often agents that gave up are restarted, beyond which they stay failed."""
     auto_shutdown: AutoShutdown = AutoShutdown.NEVER
-    """The rule that stops the cluster in order, with exit code 0, when significant agents have done their work."""
+    """The rule for shutting the cluster down cleanly when its `significant` agents have finished.
+
+    The exit code is then 0.
+    """
     log_level: str = "info"
     """The level of the system's own log: `debug`, `info`, `warning` or `error`."""
     agents: tuple[AgentSpec, ...] = ()
     actors: tuple[ActorSpec, ...] = ()
-    """All user actors, of all hosts."""
+    """The specifications of the user's actors on all hosts."""
     balancer: BalancerSpec | None = None
-    """The built-in balancer; None: this cluster has none."""
+    """The settings of the built-in balancer, or None if this cluster has none."""
     static_agents: tuple[AgentSpec, ...] = field(default=())
-    """Services that run outside the cluster. The registry has them for as long as no store answers."""
+    """The services that run outside the cluster, and are registered for as long as no etcd answers."""
     stores: tuple[StoreSpec, ...] = ()
-    """The etcds, of which the first that answers holds the registry; empty: it is in this cluster's memory."""
+    """The etcd clusters to try for the registry, or an empty tuple to keep the registry in memory.
+
+    The first one that answers holds the registry.
+    """
     metrics: MetricsSpec | None = None
-    """The metrics endpoint; None: the cluster serves no metrics."""
+    """The settings of the metrics endpoint, or None if the cluster serves no metrics."""
     digest: str = field(default="", compare=False)
-    """The digest of the configuration files, the same on every host; empty: the specification comes from no file."""
+    """The digest of the configuration files, which is the same on every host.
+
+    It is empty if the specification comes from no file.
+    """
     scaled: tuple[tuple[str, int], ...] = field(default=(), compare=False)
-    """Agents that an operator has scaled by hand, each with its number of members in the files."""
+    """The agents that an operator has scaled by hand, each with the process count in the files."""
     lacks: tuple[str, ...] = field(default=(), compare=False)
-    """One sentence for each program, directory or user that this machine lacked when the configuration was read."""
+    """A message for each program, directory or user that was missing on this machine at load time."""
     apply_changes: ApplyChanges = ApplyChanges.AUTOMATIC
     failed_change: FailedChange = FailedChange.ROLL_BACK
     origin: Configuration | None = field(default=None, compare=False, repr=False)
-    """The files of this specification; None: it comes from no file, or the history does not need them."""
+    """The configuration files from which this specification was loaded.
+
+    It is None if the specification comes from no file, or if the history does not need the files.
+    """
     api: ApiSpec | None = None
-    """The HTTP API; None: the cluster has none."""
+    """The settings of the HTTP API, or None if the cluster has none."""
     notify: tuple[ReceiverSpec, ...] = ()
     """The receivers that are notified of incidents."""
 
     @property
     def one_off_steps(self) -> frozenset[str]:
-        """The agents that others wait for until they have completed; for a floating one, on any host."""
+        """The names of the agents that others depend on with `completed`, such as migrations.
+
+        A floating one counts if an agent on any host waits for it.
+        """
         floating = {agent.agent_type for agent in self.agents if agent.step_digest}
         awaited = (each for agent in self.agents for each in agent.depends_on)
         return frozenset(name for name, condition in awaited if condition is Condition.COMPLETED) | floating
 
     @property
     def has_other_hosts(self) -> bool:
-        """Whether this machine is one of several."""
+        """Whether the cluster has other hosts besides this machine."""
         return len(self.hosts) > 1

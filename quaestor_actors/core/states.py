@@ -1,4 +1,6 @@
-"""The states that views, events and plans name. Messages between hosts carry their values, as text.
+"""The enumerations of the states that appear in status views, events and plans.
+
+Messages between hosts carry their values, as text.
 
 Every command loads this module, so it imports nothing of the package.
 """
@@ -15,7 +17,7 @@ class MemberState(StrEnum):
     STARTING = "starting"
     SERVING = "serving"
     DRAINED = "drained"
-    """As good as serving, but taken out of discovery by hand."""
+    """The member is healthy, but an operator has taken it out of service discovery."""
     DEGRADED = "degraded"
     DRAINING = "draining"
     STOPPING = "stopping"
@@ -48,57 +50,60 @@ class ActorState(StrEnum):
     DONE = "done"
     """The actor has ended by itself, and is not restarted."""
     FAILED = "failed"
-    """The supervisor has given the actor up."""
+    """The supervisor no longer restarts the actor."""
 
 
 class HostPresence(StrEnum):
-    """The state of a host, as this host knows it."""
+    """The state of this host's connection to a host of the cluster."""
 
     HERE = "here"
-    """The host is this one."""
+    """The host is the local machine."""
     AWAITED = "awaited"
-    """The host has sent nothing since this one began to listen."""
+    """Nothing has been received from the host since the local host began to listen."""
     JOINED = "joined"
     LOST = "lost"
     """The host was online, and is silent now or has left."""
 
 
 class StoreConnectionState(StrEnum):
-    """The state of the connection to the store, for people."""
+    """The state of the registry's connection to etcd, as it is shown to users."""
 
     CONNECTING = "connecting"
-    """The store has not answered yet, and followers have no view."""
+    """etcd has not answered yet, so the registry's subscribers have no locations."""
     FALLBACK = "fallback"
-    """The store has never answered; followers have a view without it."""
+    """etcd has never answered, so the registry's subscribers get only the locations known without it."""
     FOLLOWING = "following"
     DEGRADED = "degraded"
-    """The store is lost; followers keep their last view."""
+    """The connection to etcd is lost, so the registry's subscribers keep their last known locations."""
 
 
 class ConfigurationOutcome(StrEnum):
-    """How a configuration has turned out."""
+    """The status of a configuration's rollout, such as on trial, good or rolled back."""
 
     TRIAL = "on_trial"
     CANARY = "canary"
-    """Some members have proven the configuration, and the others wait for an operator."""
+    """Only the canary members run the configuration, successfully, and the others wait for an operator."""
     GOOD = "good"
     ROLLED_BACK = "rolled_back"
     """The configuration failed, and the last good one was restored."""
     PAUSED = "paused"
-    """The configuration failed, and waits for an operator. The members that it has reached keep it."""
+    """The configuration has failed, and its rollout is stopped until an operator decides.
+
+    The members that it has reached keep it.
+    """
     REPLACED = "replaced"
-    """The next configuration came before the end of this one's trial."""
+    """A newer configuration was applied before the trial of this one had ended."""
     ABORTED = "aborted"
     """An operator has ended the trial, and the last good configuration was restored."""
 
 
 class DisplayState(StrEnum):
-    """The states of a member that commands show, but that no supervisor reports."""
+    """The extra states of a member that the CLI derives for display, and that no supervisor reports."""
 
     UNKNOWN = "unknown"
     """The member's host or supervisor does not answer."""
     NOT_THERE = "not there"
-    """The member is not in its host's view: not yet, or no longer."""
+    """The member's host does not list the member yet, or no longer does."""
     GONE = "gone"
     """The member has been removed."""
     EJECTED = "ejected"
@@ -108,7 +113,10 @@ class DisplayState(StrEnum):
 
 
 class JobDisplayState(StrEnum):
-    """The states that commands show for a job, which neither serves nor is stopped between its runs."""
+    """The states that the CLI shows for a job, instead of a service's `serving` and `stopped`.
+
+    A job neither serves nor is stopped between its runs.
+    """
 
     RUNNING = "running"
     IDLE = "idle"
@@ -116,7 +124,7 @@ class JobDisplayState(StrEnum):
 
 
 class LocationEventState(StrEnum):
-    """The state of a service's location, in its events."""
+    """The states that events report for a service's location, such as offered or ejected."""
 
     OFFERED = "offered"
     WITHHELD = "withheld"
@@ -128,7 +136,7 @@ class LocationEventState(StrEnum):
 
 
 class GroupEventState(StrEnum):
-    """The states in a group's events, other than the names of its leaders."""
+    """The states that events report for a peer group, other than the name of a new leader."""
 
     JOINED = "joined"
     GONE = "gone"
@@ -136,7 +144,7 @@ class GroupEventState(StrEnum):
 
 
 class HealthCheckStatus(StrEnum):
-    """The result of `quaestor health`: a status of grpc.health.v1, or no answer."""
+    """The result of `quaestor health`, which is a gRPC health status or `unreachable`."""
 
     SERVING = "SERVING"
     NOT_SERVING = "NOT_SERVING"
@@ -145,7 +153,7 @@ class HealthCheckStatus(StrEnum):
 
 
 class ClusterPhase(StrEnum):
-    """The state of a host's whole tree, in its events."""
+    """The states that events report for a host's supervision tree as a whole."""
 
     RUNNING = "running"
     STOPPING = "stopping"
@@ -153,11 +161,11 @@ class ClusterPhase(StrEnum):
 
 
 class PlanVerb(StrEnum):
-    """What an action of a plan does to its subject."""
+    """The kind of an action in the plan of a configuration change, such as start, stop or replace."""
 
     START = "start"
     STOP = "stop"
     REPLACE = "replace"
-    """Another process starts in its place."""
+    """The subject's process is replaced by a new one."""
     CHANGE = "change"
-    """Nothing stops."""
+    """The subject's settings change without stopping any process."""

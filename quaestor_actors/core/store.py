@@ -1,4 +1,6 @@
-"""The interface of the shared store. It follows etcd's model of keys, revisions, leases, watches and transactions.
+"""The interface of the shared key-value store, modelled on etcd.
+
+It has etcd's keys, revisions, leases, watches and transactions.
 
 A store is one ordered history: each change has a greater revision than all changes before it. Keys that were written
 under a lease vanish when the lease ends. `adapters.etcd.store` and `adapters.etcd.memory` implement the interface, and
@@ -29,7 +31,7 @@ class StoreFullError(StoreUnavailableError):
 
 
 class StoreDeniedError(StoreError):
-    """The store refuses the user or the request, and keeps refusing until an operator has corrected the cause."""
+    """The store refuses the user or the request, until an operator has corrected the cause."""
 
 
 class LeaseNotFoundError(StoreError):
@@ -37,25 +39,28 @@ class LeaseNotFoundError(StoreError):
 
 
 class CompactedError(StoreError):
-    """The store no longer has the revision from which a watch was to begin. List everything, and watch from there."""
+    """The store has compacted away the revision from which a watch was to begin.
+
+    List everything, and watch from there.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyValue:
-    """A key with its value."""
+    """A key in the store with its value, revisions and lease."""
 
     key: str
     value: str
     create_revision: int
     """The revision at which the key was created. It changes when the key is deleted and created again."""
     mod_revision: int
-    """The revision of its last change."""
+    """The revision at which the key was last changed."""
     lease: int = NO_LEASE
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Listing:
-    """All keys with a prefix, at one revision."""
+    """All keys of the store that have a given prefix, as they were at one revision."""
 
     revision: int
     entries: tuple[KeyValue, ...]
@@ -64,7 +69,7 @@ class Listing:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Deleted:
-    """A key was deleted, or its lease has ended."""
+    """A watch event for a key that was deleted, or whose lease has ended."""
 
     key: str
     mod_revision: int
@@ -72,7 +77,9 @@ class Deleted:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WatchBatch:
-    """Changes in the order of their revisions. The changes of one transaction are always in one batch.
+    """A batch of key changes that a watch delivers, in the order of their revisions.
+
+    The changes of one transaction are always in one batch.
 
     The first batch of a watch is empty. It confirms the watch, and has the store's current revision. If the watch was
     to begin more than one revision later than that, the store has lost data.
@@ -84,7 +91,10 @@ class WatchBatch:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HasLease:
-    """Condition: the key exists, and is under this lease (`NO_LEASE`: under none)."""
+    """The transaction condition that a key exists and is attached to the given lease.
+
+    With `NO_LEASE`, the key must be attached to none.
+    """
 
     key: str
     lease: int
@@ -92,7 +102,10 @@ class HasLease:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HasRevision:
-    """Condition: the key's last change was at this revision; 0: the key does not exist."""
+    """The transaction condition that a key was last changed at the given revision.
+
+    With 0, the key must not exist.
+    """
 
     key: str
     mod_revision: int
@@ -103,7 +116,7 @@ Condition = HasLease | HasRevision
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Put:
-    """Write a key. The new lease replaces the one before."""
+    """The transaction operation that writes a key, and replaces its lease by the given one."""
 
     key: str
     value: str
@@ -112,7 +125,7 @@ class Put:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Delete:
-    """Delete a key, if it exists."""
+    """The transaction operation that deletes a key, if it exists."""
 
     key: str
 
@@ -132,7 +145,7 @@ class Outcome:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeaseState:
-    """A lease with its times."""
+    """A lease's id with its granted and its remaining time to live."""
 
     lease: int
     ttl_s: float
@@ -146,7 +159,9 @@ MAX_OPERATIONS = 128
 
 
 class Store(Protocol):
-    """A store. Every method may raise `StoreUnavailableError` or `StoreDeniedError`, besides the errors that it names.
+    """A client of the shared key-value store, such as etcd.
+
+    Every method may raise `StoreUnavailableError` or `StoreDeniedError`, besides the errors that it names.
 
     Call all methods on one asyncio loop. None of them waits longer than a few seconds, except `watch`.
     """
@@ -169,7 +184,9 @@ class Store(Protocol):
         """Delete a key, and return whether it existed."""
 
     async def transact(self, operations: Sequence[Operation], *, conditions: Sequence[Condition] = ()) -> Outcome:
-        """Perform all operations at one revision if all conditions hold; otherwise none.
+        """Perform all operations atomically if all conditions hold, or else none of them.
+
+        The operations take effect at one revision.
 
         Args:
             operations: At most `MAX_OPERATIONS`, each on another key.
@@ -180,7 +197,7 @@ class Store(Protocol):
         """
 
     def watch(self, prefix: str, *, from_revision: int) -> AsyncGenerator[WatchBatch, None]:
-        """Yield all changes of keys with the prefix, from a revision on, past changes first.
+        """Yield all changes of the keys with a prefix, starting at `from_revision`, which may be in the past.
 
         A watch continues until an error ends it, and does not resume by itself. Close it (`aclose`) to end it earlier.
 
@@ -189,10 +206,10 @@ class Store(Protocol):
         """
 
     async def grant(self, ttl_s: float) -> LeaseState:
-        """Create a lease. The store may round its time up."""
+        """Create a lease with a time to live of `ttl_s`, which the store may round up."""
 
     async def keep_alive(self, lease: int) -> float:
-        """Renew a lease for its whole time, and return that time.
+        """Renew a lease for its full time to live, and return that time in seconds.
 
         The answer, yes or no, must be that of the whole store, not of one server that the others have left behind.
 
@@ -201,18 +218,18 @@ class Store(Protocol):
         """
 
     async def lease_state(self, lease: int) -> LeaseState:
-        """Return the times of a lease.
+        """Return the granted and the remaining time to live of a lease.
 
         Raises:
             LeaseNotFoundError: the lease has ended.
         """
 
     async def revoke(self, lease: int) -> None:
-        """End a lease and delete its keys at one revision.
+        """End a lease, and delete all keys that are attached to it in one atomic step.
 
         Raises:
             LeaseNotFoundError: the lease has ended.
         """
 
     async def close(self) -> None:
-        """Close the store. Its watches end."""
+        """Close the connection to the store, which ends all watches."""

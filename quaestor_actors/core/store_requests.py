@@ -1,4 +1,4 @@
-"""The requests that a state machine makes to the shared store, and the events with which they are answered.
+"""The requests that state machines send to etcd, and the events that carry its answers.
 
 `core.follower` decides those about the lease, the list and the watch, and its owners decide the writes.
 `adapters.etcd.store_thread` performs them.
@@ -12,7 +12,7 @@ from quaestor_actors.core.store import NO_LEASE, Condition, Listing, Operation, 
 
 
 def compute_refresh_interval_s(ttl_s: float) -> float:
-    """Return the time between two renewals of a lease: a second, or a fifth of a short lease."""
+    """Return the seconds between two renewals of a lease, which is a fifth of its TTL, and 1 at most."""
     return min(1.0, ttl_s / 5)
 
 
@@ -21,12 +21,12 @@ def compute_refresh_interval_s(ttl_s: float) -> float:
 
 @dataclass(frozen=True, slots=True)
 class ClockAdvanced:
-    """Time has passed; a deadline may be over."""
+    """The event that time has passed, so that a state machine checks its deadlines."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeaseHeld:
-    """The store granted the lease, or kept it alive."""
+    """The event that etcd has granted or renewed the lease."""
 
     lease: int
     ttl_s: float
@@ -35,23 +35,23 @@ class LeaseHeld:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeaseGone:
-    """The lease has ended."""
+    """The event that etcd no longer has the lease that was to be renewed."""
 
     lease: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeaseFailed:
-    """The store gave no answer about the lease."""
+    """The event that a request to grant or renew the lease has failed or got no answer."""
 
     reason: str
     is_refused: bool = False
-    """Whether the store refuses the request. It keeps refusing until an operator has corrected the cause."""
+    """Whether etcd has refused the request, as it will until an operator has corrected the cause."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeysListed:
-    """The list of all keys has arrived."""
+    """The event that carries etcd's listing of all keys, in answer to `ListAllKeys`."""
 
     number: int
     listing: Listing
@@ -59,7 +59,7 @@ class KeysListed:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyChangesReceived:
-    """The watch delivered changes."""
+    """The event that carries a batch of key changes from the etcd watch."""
 
     number: int
     batch: WatchBatch
@@ -67,16 +67,19 @@ class KeyChangesReceived:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeysChecked:
-    """The answer to `CheckKeys`."""
+    """The event that carries etcd's current keys, for a consistency check of the local copy.
+
+    It answers `CheckKeys`.
+    """
 
     number: int
     listing: Listing | None
-    """All keys; None if the store has not changed."""
+    """All keys in etcd, or None if etcd has not changed since the last check."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FollowingFailed:
-    """The list or the check failed, or the watch ended."""
+    """The event that listing or checking etcd's keys has failed, or that the watch on them has ended."""
 
     number: int
     reason: str
@@ -87,31 +90,34 @@ class FollowingFailed:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WriteDone:
-    """A `WriteKeys` has succeeded."""
+    """The event that etcd has performed all puts and deletions of a `WriteKeys` request."""
 
     lease: int
     """The lease under which the keys were put."""
     put_keys: tuple[str, ...]
     revision: int
-    """The revision of the puts; 0 if there were none."""
+    """The etcd revision at which the keys were put, or 0 if there were none to put."""
     removed_keys: tuple[str, ...]
-    """Keys that are no longer under one of our leases."""
+    """The keys that were to be deleted, and are no longer attached to one of this process's leases."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WriteFailed:
-    """A `WriteKeys` has failed; the store may have made none, some or all of the changes."""
+    """The event that a `WriteKeys` request has failed, possibly after some or all of its changes."""
 
     keys: tuple[str, ...]
     reason: str
     expired_lease: int = NO_LEASE
-    """The lease that has ended, if that is the reason."""
+    """The id of the lease whose expiry made the write fail, or `NO_LEASE` for another cause."""
     is_refused: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoreChanged:
-    """A `ChangeStore` was performed, or its conditions did not hold; the watch delivers the current content."""
+    """The event that etcd has answered a transaction, whether or not its conditions held.
+
+    The watch delivers the current content.
+    """
 
     number: int
     has_succeeded: bool
@@ -120,12 +126,12 @@ class StoreChanged:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeFailed:
-    """A `ChangeStore` has failed; the store may have made the change all the same."""
+    """The event that a transaction got an error instead of an answer, though etcd may have applied it."""
 
     number: int
     reason: str
     is_refused: bool = False
-    """Whether the store has refused the change, so that a repetition does not help."""
+    """Whether etcd has refused the transaction, so that retrying does not help."""
 
 
 # Requests
@@ -147,14 +153,19 @@ class KeepLeaseAlive:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RevokeLease:
-    """A request to end a lease. It has no answer: if it fails, the lease expires by itself."""
+    """A request to revoke a lease.
+
+    It has no answer: if it fails, the lease expires by itself.
+    """
 
     lease: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ListAllKeys:
-    """A request to list all keys, answered by `KeysListed` or `FollowingFailed`.
+    """A request to list all keys below the watched prefix.
+
+    It is answered by `KeysListed` or `FollowingFailed`.
 
     It ends the previous list or watch.
     """
@@ -164,7 +175,9 @@ class ListAllKeys:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WatchKeys:
-    """A request to watch the keys, answered by any number of `KeyChangesReceived`, and finally `FollowingFailed`.
+    """A request to watch the keys for changes from a given revision on.
+
+    It is answered by any number of `KeyChangesReceived`, and finally by `FollowingFailed`.
 
     It ends the previous list or watch.
     """
@@ -175,30 +188,35 @@ class WatchKeys:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CheckKeys:
-    """A request to list all keys while the watch with this number continues.
+    """A request to list all keys while the watch continues, to detect changes that the watch has lost.
+
+    The watch is the one with the same request number.
 
     It is answered by `KeysChecked` or `FollowingFailed`.
     """
 
     number: int
     unless_revision: int
-    """The revision at which nothing is listed, if the store still has it."""
+    """The revision of the last check. If etcd is still at this revision, the listing is skipped."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WriteKeys:
-    """A request to delete some keys, then put others under the lease; answered by `WriteDone` or `WriteFailed`."""
+    """A request to delete some keys in etcd, and then to put others under the lease.
+
+    It is answered by `WriteDone` or `WriteFailed`.
+    """
 
     lease: int
     puts: tuple[tuple[str, str], ...]
-    """Keys and values, to be written under the lease."""
+    """The keys and values to write under the lease."""
     removals: tuple[tuple[str, int], ...]
-    """The keys to delete, each with the lease that it must be under."""
+    """The keys to delete, each with the lease that it must still be attached to."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeStore:
-    """A request to change the store in one transaction.
+    """A request to run one conditional transaction in etcd.
 
     It is answered by `StoreChanged` or `ChangeFailed`; the latter if a put's lease has ended.
     """

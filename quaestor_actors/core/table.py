@@ -1,4 +1,4 @@
-"""An immutable mapping with cheap changes: a changed copy shares all but one of its shards with the original."""
+"""An immutable mapping whose modified copies are cheap, because they share unchanged shards."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 _SHARD_COUNT = 64
-"""The number of shards. With thousands of entries, copying one shard and their tuple costs far less than one dict."""
+"""The number of dictionaries (shards) into which a `PersistentMap` is split.
+
+With thousands of entries, copying one shard and their tuple costs far less than one dict.
+"""
 
 
 class PersistentMap(Mapping[K, V]):
@@ -49,7 +52,7 @@ class PersistentMap(Mapping[K, V]):
         return PersistentMap(self._replace_shard(at, shard), self._size - 1)
 
     def with_changes(self, changes: Mapping[K, V | None]) -> PersistentMap[K, V]:
-        """Return a copy in which the keys have these values; None: the key is removed, if it is there."""
+        """Return a copy with several keys set, where a value of None removes the key if it is there."""
         shards = list(self._shards)
         for key, value in changes.items():
             at = hash(key) % _SHARD_COUNT
@@ -62,7 +65,7 @@ class PersistentMap(Mapping[K, V]):
         return PersistentMap(tuple(shards), sum(map(len, shards)))
 
     def has_same_entries(self, other: PersistentMap[K, V]) -> bool:
-        """Return whether the tables are equal; much faster than `==`."""
+        """Return whether two maps have the same keys and values, much faster than `==` does."""
         return self._size == other._size and self._shards == other._shards
 
     def _replace_shard(self, at: int, shard: dict[K, V]) -> tuple[dict[K, V], ...]:

@@ -11,7 +11,7 @@ from dataclasses import MISSING, dataclass, fields, is_dataclass
 from typing import Any, TypeGuard
 
 PROTOCOL_CAPABILITY = "Quaestor Protocol"
-"""The name of the capability that holds the oldest and the newest message version of an actor system."""
+"""The name of the Thespian capability in which a host announces its range of protocol versions."""
 
 OLDEST_PROTOCOL_VERSION, NEWEST_PROTOCOL_VERSION = 1, 3
 """The oldest and the newest message version that this code understands.
@@ -24,15 +24,20 @@ SUPPORTED_PROTOCOL_VERSIONS = (OLDEST_PROTOCOL_VERSION, NEWEST_PROTOCOL_VERSION)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WireMessage:
-    """The base of messages between hosts, and of their parts."""
+    """The base class of messages between hosts, and of the objects inside them."""
 
     def __reduce__(self) -> tuple[Any, tuple[type[WireMessage], dict[str, object]]]:
-        """Return the fields by name. Without this, pickle stores only their values for a dataclass with slots."""
+        """Tell pickle to store the fields by name, so that other versions can read the message.
+
+        Without this, pickle stores only their values for a dataclass with slots.
+        """
         return rebuild_message, (type(self), {field.name: getattr(self, field.name) for field in fields(self)})
 
 
 def rebuild_message(kind: type[WireMessage], received_fields: dict[str, object]) -> WireMessage:
-    """Rebuild an object from another host. Every message version refers to this function by its name on the wire.
+    """Rebuild a message from another host from its class and fields, ignoring unknown fields.
+
+    Every message version refers to this function by its name on the wire.
 
     Args:
         kind: its class.
@@ -46,7 +51,9 @@ def rebuild_message(kind: type[WireMessage], received_fields: dict[str, object])
 
 
 def fill_missing_fields(part: object) -> None:
-    """Set the defaults of the fields that the sender lacks, in a received non-`WireMessage` and its parts.
+    """Fill in the defaults of fields that an older sender did not send, in a received plain dataclass.
+
+    This is for objects that are not a `WireMessage`, and for their parts.
 
     Such an object travels as its values alone, so the last fields stay unset if an earlier version has sent it.
     """
@@ -63,7 +70,7 @@ def fill_missing_fields(part: object) -> None:
 
 
 def explain_version_mismatch(versions: object) -> str:
-    """Return the reason why this host cannot exchange messages with another one; empty if it can.
+    """Return why another host's protocol versions are incompatible, or an empty string if they fit.
 
     Args:
         versions: the value of the other host's capability. A host without it understands only version 1.
@@ -78,7 +85,7 @@ def explain_version_mismatch(versions: object) -> str:
 
 
 def find_newest_version(versions: object) -> int:
-    """Return the newest message version that a host understands, by its capability."""
+    """Return the newest protocol version that a host supports, given the range that it announces."""
     return versions[1] if _is_version_range(versions) else OLDEST_PROTOCOL_VERSION
 
 

@@ -1,1 +1,1 @@
-"""What puts a running cluster together: the launcher, and the root actor."""
+"""The launcher and the root actor, which together start and run a cluster."""

@@ -1,1 +1,1 @@
-"""Translates the configuration of another tool into ours. This package never executes any of its input."""
+"""Translates another tool's configuration into a quaestor configuration, without executing any of it."""

@@ -1,4 +1,4 @@
-"""The result of an import: agents with their keys, and warnings about everything without a counterpart."""
+"""The data model of an import: the translated agents, and warnings about untranslatable settings."""
 
 from __future__ import annotations
 
@@ -16,23 +16,29 @@ from quaestor_actors.importing.source import Origin, SourceFiles
 MAX_AGENTS: Final = 5000
 
 _MAX_NAME_LENGTH: Final = 55
-"""The maximum length of an imported name. It leaves space for a number within the 60 characters of a name."""
+"""The maximum length of an imported agent's name.
+
+It leaves space for a number within the 60 characters of a name.
+"""
 
 Value = str | float | bool | list[str] | dict[str, str]
 
 
 @dataclass(frozen=True, slots=True)
 class ImportedValue:
-    """A value, and the line from which it comes."""
+    """An imported configuration value, with the source line that it comes from."""
 
     value: Value
     origin: Origin | None = None
-    """The line of the source; None if the value is a default of the other tool."""
+    """The source line of the value, or None if the value is a default of the other tool."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class TranslationWarning:
-    """A warning that a setting was left out or works differently here. It omits the possibly secret value."""
+    """A warning that an imported setting was left out or works differently in quaestor.
+
+    It omits the value, which may be secret.
+    """
 
     origin: Origin
     setting: str
@@ -41,7 +47,7 @@ class TranslationWarning:
 
 @dataclass(frozen=True, slots=True)
 class Dependency:
-    """A dependency of an agent on a program of the source."""
+    """An imported agent's dependency on another program in the source configuration."""
 
     program: str
     condition: str
@@ -51,29 +57,29 @@ class Dependency:
 
 @dataclass(slots=True, eq=False)
 class ImportedAgent:
-    """An agent of the new configuration."""
+    """An agent that was translated from a program in another tool's configuration."""
 
     name: str
     origin: Origin
     program: str = ""
-    """The name by which the source refers to the program. Several agents may come from one program."""
+    """The program's name in the other tool's configuration. Several agents may come from one program."""
     image: str = ""
-    """The image of the agent's container in the source; empty if it has none."""
+    """The container image of the imported program, or an empty string if it has none."""
     keys: dict[str, ImportedValue] = field(default_factory=dict)
     variables: dict[str, ImportedValue] = field(default_factory=dict)
     dependencies: list[Dependency] = field(default_factory=list)
     warnings: list[TranslationWarning] = field(default_factory=list)
 
     def set(self, key: str, value: Value, origin: Origin | None = None) -> None:
-        """Give a key its value."""
+        """Set one of the agent's configuration keys, and record the source line of the value."""
         self.keys[key] = ImportedValue(value, origin)
 
     def get(self, key: str) -> Value | None:
-        """Return the value of a key; None: it has none."""
+        """Return the value of one of the agent's configuration keys, or None if it is not set."""
         return self.keys[key].value if key in self.keys else None
 
     def add_warning(self, origin: Origin, setting: str, reason: str) -> None:
-        """Record a warning about a setting that was left out, or that works differently here."""
+        """Record a warning about a setting that was left out or works differently in quaestor."""
         self.warnings.append(TranslationWarning(origin, setting, reason))
 
     def set_backoff(self, seconds: float, origin: Origin | None, *, factor: float = 1, longest: float = 0) -> None:
@@ -92,7 +98,10 @@ class ImportedAgent:
             self.add_warning(origin, setting, "became processCount: 0; `quaestor scale` starts the agent")
 
     def forbid_successors(self) -> None:
-        """Keep a well-known database or queue from getting a second process on its data."""
+        """Keep the old and new process from overlapping if the program is a well-known database or queue.
+
+        Two processes must not run on the same data.
+        """
         arguments = self.get("commandLineArguments")
         words = [str(self.get("executablePath") or ""), *(arguments if isinstance(arguments, list) else ())]
         known = recognise_command(words) or recognise_image(self.image)
@@ -117,22 +126,22 @@ class ImportedAgent:
 
 @dataclass(slots=True)
 class ImportResult:
-    """The result of an import."""
+    """The agents and warnings that result from importing another tool's configuration."""
 
     sources: SourceFiles
     profile: str = ""
-    """The NAME of pm2's `env_NAME` that the user has chosen."""
+    """The pm2 environment that the user has chosen, which is the NAME in pm2's `env_NAME`."""
     tool: str = ""
-    """The name of the tool."""
+    """The name of the tool whose configuration is imported, such as `systemd`."""
     name: str = ""
-    """The name that the source gives to the whole project, or else the name of its directory."""
+    """The project's name in the imported configuration, or else the name of its directory."""
     program_count: int = 0
     """The number of programs in the source, including those that did not become an agent."""
     agents: list[ImportedAgent] = field(default_factory=list)
     warnings: list[TranslationWarning] = field(default_factory=list)
     """The warnings that concern no single agent."""
     differences: list[str] = field(default_factory=list)
-    """The descriptions of differences in behaviour that no setting of the source causes."""
+    """The descriptions of how quaestor behaves differently from the other tool regardless of settings."""
     _taken_names: set[str] = field(default_factory=lambda: {LOAD_BALANCER.lower(), KEY_VALUE_STORE.lower()})
 
     def add_warning(self, origin: Origin, setting: str, reason: str) -> None:
@@ -140,7 +149,7 @@ class ImportResult:
         self.warnings.append(TranslationWarning(origin, setting, reason))
 
     def add_agent(self, name: str, origin: Origin, *, program: str = "") -> ImportedAgent:
-        """Return a new agent for a plain program, which ends with the cluster.
+        """Add and return a new agent with a unique name, no probe, and members that stop with the cluster.
 
         Raises:
             ConfigError: there are too many agents.
@@ -162,7 +171,10 @@ class ImportResult:
         return agent
 
     def warn_about_placeholders(self) -> None:
-        """Warn about texts of the source that happen to contain a placeholder of ours, which cannot be escaped."""
+        """Warn about imported values that contain `{Port}` or `{HostName}`, which quaestor would replace.
+
+        These placeholders cannot be escaped.
+        """
         for agent in self.agents:
             commands = {key: agent.keys[key] for key in ("commandLineArguments", "probeCommand") if key in agent.keys}
             for name, entry in (commands | agent.variables).items():
@@ -197,6 +209,9 @@ def _explain_unusable_dependency(dependency: Dependency, targets: list[ImportedA
 
 
 def sanitize_name(text: str) -> str:
-    """Turn a text into a name that needs no shell quotes and is no selector; empty if nothing is left."""
+    """Convert a text into an agent name that needs no shell quotes and cannot be read as a selector.
+
+    The result is empty if no character is usable.
+    """
     text = "" if has_placeholders(text) else unicodedata.normalize("NFC", text)
     return re.sub(r"[^\w.-]+", "-", text).strip(".-")[:_MAX_NAME_LENGTH]

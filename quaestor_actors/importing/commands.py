@@ -1,4 +1,7 @@
-"""Turns the command of a program into `executablePath` and `commandLineArguments`, with a shell only where needed."""
+"""Converts an imported command into `executablePath` and `commandLineArguments`.
+
+It uses a shell only where one is needed.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ _SHELL_WORD_PATTERN: Final = re.compile(
     r"until|wait|while",
     re.DOTALL,
 )
-"""The pattern of first words that are shell built-ins, keywords or assignments, and name no program."""
+"""The pattern for a command's first word if it is a shell built-in, keyword or assignment."""
 
 
 def split_command(command: str) -> list[str]:
@@ -36,7 +39,7 @@ def split_command(command: str) -> list[str]:
 
 
 def convert_shell_command(command: str, shell: Sequence[str] = ("sh", "-c")) -> list[str]:
-    """Return the argument list that runs a shell command; it uses a shell only where one is needed."""
+    """Convert a shell command into an argument list, which invokes a shell only if the command needs one."""
     command = command.strip()
     bare = _QUOTED_PATTERN.sub("", command)
     if not command or _OPERATORS.search(bare) or _SHELL_WORD_PATTERN.fullmatch(command.split(maxsplit=1)[0]):
@@ -48,7 +51,10 @@ def convert_shell_command(command: str, shell: Sequence[str] = ("sh", "-c")) -> 
 
 
 def set_command(agent: ImportedAgent, words: Sequence[str], origin: Origin | None) -> None:
-    """Set an agent's program and arguments. Its working directory and its variables must be set first."""
+    """Set an agent's program and arguments.
+
+    The agent's working directory and environment variables must be set first.
+    """
     program, *arguments = words
     if any(re.search(SPECIAL_SPACE_PATTERN, word) for word in words):
         agent.add_warning(

@@ -1,4 +1,4 @@
-"""Detects which tool a file belongs to, and has that tool's module translate it."""
+"""Detects which tool a configuration file belongs to, and calls that tool's translator."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class _Tool:
     file_patterns: str
     """The glob patterns of the tool's usual file names, in lower case and separated by spaces."""
     content_pattern: str
-    """A regular expression that matches somewhere in the tool's files."""
+    """A regular expression that recognises the tool's files by their content."""
 
 
 _TOOLS: Final = {
@@ -47,11 +47,11 @@ _TOOLS: Final = {
 _DEFAULT_FILE_NAMES: Final = re.compile(
     r"supervisord\.conf|procfile|ecosystem\.config\.[cm]?js|(?:docker-|process-)?compose\.ya?ml|.*\.(?:service|timer)"
 )
-"""The names of the files that the tools look for by themselves."""
+"""The pattern of the file names that the other tools load by default."""
 
 
 def import_configuration(paths: Sequence[Path], *, kind: str | None = None, profile: str = "") -> ImportResult:
-    """Return the translation of the files and directories of one tool.
+    """Translate one tool's configuration files or directories into agents.
 
     Args:
         paths: at least one.
@@ -98,7 +98,7 @@ def _translate_paths(paths: Sequence[Path], kind: str | None, result: ImportResu
 
 
 def _explain_empty_import(warnings: Sequence[TranslationWarning]) -> str:
-    """Return the warning that explains an import without agents, or else the remedy."""
+    """Return the warning that explains why an import found no agents, or else general advice."""
     warning = next(
         (warning for warning in warnings if re.search("matches|template|JavaScript|not imported", warning.reason)), None
     )
@@ -134,7 +134,7 @@ def _detect_tool(file: Path, sources: SourceFiles) -> str:
 
 
 def _find_files_to_import(directory: Path, kind: str | None) -> dict[Path, str]:
-    """Return the files of a directory that are to be imported, each with its tool."""
+    """Return the importable configuration files in a directory, each with the name of its tool."""
     files = sorted(file for file in directory.iterdir() if file.is_file())
     found = {
         file: each

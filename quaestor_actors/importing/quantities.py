@@ -1,4 +1,4 @@
-"""Reads numbers, booleans, durations, sizes and signals as other tools write them.
+"""Parses numbers, booleans, durations, sizes and signals in the notation of other tools.
 
 Each function raises `ValueError` with what it has expected.
 """
@@ -32,12 +32,12 @@ _SECONDS_PER_UNIT: Final = {
 
 
 def build_value_error(what: str, text: str) -> ValueError:
-    """Return the error for a value of the wrong kind."""
+    """Return a ValueError that says what kind of value was expected and what text was found."""
     return ValueError(f"expected {what}, found '{format_safe_excerpt(text)}'")
 
 
 def parse_integer(text: str) -> int:
-    """Return a whole number, which may be negative."""
+    """Parse a whole number, which may be negative."""
     if not re.fullmatch(r"[-+]?[0-9]{1,20}(?:\.0+)?", text):
         raise build_value_error("a whole number", text)
     return int(text.partition(".")[0])
@@ -51,7 +51,7 @@ def parse_process_count(text: str) -> int:
 
 
 def parse_number(text: str) -> float:
-    """Return a number that is not negative."""
+    """Parse a non-negative decimal number."""
     if not re.fullmatch(_NUMBER_PATTERN, text):
         raise build_value_error("a number", text)
     return float(text)
@@ -66,14 +66,14 @@ def parse_boolean(text: str) -> bool:
 
 
 def parse_choice(meanings: Mapping[str, str], text: str) -> str:
-    """Return our word for a word of another tool."""
+    """Translate one of another tool's keywords into quaestor's keyword, using the mapping `meanings`."""
     if text.lower() not in meanings:
         raise build_value_error(f"one of {', '.join(meanings)}", text)
     return meanings[text.lower()]
 
 
 def parse_duration_s(text: str) -> float:
-    """Return a duration such as `90`, `1m30s` or `1min 30s` in seconds."""
+    """Parse a duration such as `90`, `1m30s` or `1min 30s` into seconds."""
     parts = re.findall(rf"({_NUMBER_PATTERN}) *([^\W\d]*) *|(.)", text.lower())
     if not all(amount and (unit or "s") in _SECONDS_PER_UNIT for amount, unit, _ in parts):
         raise build_value_error("a duration such as 30s or 1m30s", text)
@@ -81,7 +81,10 @@ def parse_duration_s(text: str) -> float:
 
 
 def parse_size(text: str) -> int:
-    """Return a size such as `512M` or `1gb` in bytes. All of the tools count in powers of 1024."""
+    """Parse a size such as `512M` or `1gb` into bytes.
+
+    All of the tools count in powers of 1024.
+    """
     found = re.fullmatch(rf"({_NUMBER_PATTERN}) *(?:([kmgt])i?)?b?", text.lower())
     if found is None:
         raise build_value_error("a size such as 512M", text)
@@ -89,7 +92,7 @@ def parse_size(text: str) -> int:
 
 
 def parse_megabytes(text: str) -> int:
-    """Return a size in our megabytes of 1,000,000 bytes, rounded up."""
+    """Parse a size into quaestor's megabytes of 1,000,000 bytes, rounded up."""
     return -(-parse_size(text) // BYTES_PER_MEGABYTE)
 
 
@@ -104,7 +107,7 @@ def parse_signal_name(text: str) -> str:
 
 
 def parse_umask(text: str) -> str:
-    """Return an octal mask with its leading zero."""
+    """Parse an octal umask, and return it with a leading zero, such as `022`."""
     if not re.fullmatch(r"(?:0o)?[0-7]{1,5}", text):
         raise build_value_error("an octal number such as 022", text)
     return f"0{int(text, 8) & 0o777:02o}"

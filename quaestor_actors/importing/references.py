@@ -1,4 +1,4 @@
-"""Placeholders for the parts of a text that are known later: a launcher's variable, or the member's port.
+"""Placeholders in imported text for values known only at run time: environment variables and ports.
 
 A placeholder stands between two NULs, which no source has, and has no spaces or quotes. So it passes through the
 splitting of commands, and users' own braces never become one.
@@ -17,11 +17,14 @@ _PLACEHOLDER_PATTERN: Final = re.compile("\0(\\w+)(?::([0-9a-f]*))?\0")
 
 
 class NoCounterpartError(Exception):
-    """A valid setting cannot be expressed in our configuration; the message is the reason."""
+    """The error for a valid setting of another tool that quaestor's configuration cannot express.
+
+    The message is the reason.
+    """
 
 
 def make_variable_placeholder(name: str, default: str | None = None) -> str:
-    """Return the placeholder for a variable of the launcher.
+    """Return the placeholder that stands for one of the launcher's environment variables.
 
     Raises:
         NoCounterpartError: `{env:NAME:-default}` cannot express this.
@@ -34,25 +37,25 @@ def make_variable_placeholder(name: str, default: str | None = None) -> str:
 
 
 def replace_placeholders(text: str, look_up_value: Callable[[str, str | None], str]) -> str:
-    """Return a text with a value for each variable in it. The function gets the name and the default."""
+    """Replace each variable placeholder in a text with the result of `look_up_value(name, default)`."""
     return _PLACEHOLDER_PATTERN.sub(
         lambda found: look_up_value(found[1], None if found[2] is None else bytes.fromhex(found[2]).decode()), text
     )
 
 
 def find_sole_variable(text: str) -> str | None:
-    """Return the name of the variable if the text is one variable without a default."""
+    """Return the variable's name if the text is just one variable placeholder without a default, else None."""
     found = _PLACEHOLDER_PATTERN.fullmatch(text)
     return found[1] if found and found[2] is None else None
 
 
 def has_placeholders(text: str) -> bool:
-    """Return whether the text has a placeholder, whose value is known only later."""
+    """Return whether a text contains a placeholder for a variable or a port."""
     return "\0" in text
 
 
 def resolve_placeholders(text: str) -> str:
-    """Return a text with the values that its variables have now.
+    """Replace the variable placeholders in a text with the current values of the environment variables.
 
     Raises:
         NoCounterpartError: one of them has no value.
@@ -67,7 +70,7 @@ def resolve_placeholders(text: str) -> str:
 
 
 def to_config_syntax(text: str) -> str:
-    """Return a text with its placeholders in the syntax of our configuration."""
+    """Convert the placeholders in a text to quaestor's syntax, such as `{env:NAME}` and `{Port}`."""
     text = re.sub(r"(?i)(?<!\$)\{env:[^{}]*\}", r"{\g<0>}", text).replace(PORT_PLACEHOLDER, "{Port}")
     return replace_placeholders(
         text, lambda name, default: f"{{env:{name}}}" if default is None else f"{{env:{name}:-{default}}}"

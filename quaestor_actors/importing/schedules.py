@@ -1,4 +1,7 @@
-"""Turns the schedules of other tools into cron expressions, with a field for the seconds only where one is needed."""
+"""Converts the schedules of other tools into cron expressions.
+
+The field for the seconds is added only where it is needed.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ _HOURS_PER_DAY: Final = 24
 
 
 def from_cron(text: str) -> str:
-    """Return the schedule for five fields of cron, which may have seconds before them.
+    """Convert a cron expression, with or without a seconds field, into a quaestor schedule.
 
     Raises:
         NoCounterpartError: there is none.
@@ -49,7 +52,7 @@ def from_cron(text: str) -> str:
 
 
 def from_interval(seconds: float) -> str:
-    """Return a schedule whose runs are this far apart.
+    """Return a cron expression that runs a job every `seconds` seconds.
 
     Raises:
         NoCounterpartError: there is none.
@@ -67,7 +70,7 @@ def from_interval(seconds: float) -> str:
 
 
 def from_calendar(text: str) -> tuple[str, str]:
-    """Return the schedule and the time zone of systemd's `OnCalendar=`. The zone may be empty.
+    """Convert systemd's `OnCalendar=` into a cron expression and a time zone, which may be empty.
 
     Raises:
         NoCounterpartError: there is no such schedule.

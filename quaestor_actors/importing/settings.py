@@ -1,4 +1,7 @@
-"""The settings of a source as a tree. Each unused setting gets a warning, so none is dropped silently."""
+"""Holds another tool's settings as a tree, and tracks which of them were translated.
+
+Each unused setting gets a warning, so none is dropped silently.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,10 @@ from quaestor_actors.importing.source import Origin
 T = TypeVar("T")
 
 Reasons = Mapping[str, str]
-"""The reasons why settings have no counterpart, by their names (with `*`, and separated by spaces)."""
+"""The warning text for each untranslatable setting, by a pattern of setting names.
+
+A pattern is a list of names separated by spaces, which may contain `*`.
+"""
 
 LOGS_REASON: Final = "all output goes to quaestor's own file; `quaestor logs` shows it"
 NO_COUNTERPART_REASON: Final = "quaestor has nothing like it"
@@ -23,14 +29,14 @@ NO_COUNTERPART_REASON: Final = "quaestor has nothing like it"
 
 @dataclass(frozen=True, slots=True)
 class UnknownValue:
-    """A value that is known only if the source is executed."""
+    """The marker for a setting whose value cannot be known without executing the imported file."""
 
     reason: str = "only running the JavaScript could tell its value; write it by hand"
 
 
 @dataclass(frozen=True, slots=True)
 class SettingNode:
-    """A value, and the line of its key."""
+    """A node in the tree of imported settings: a value with the source line of its key."""
 
     value: str | float | bool | UnknownValue | list[SettingNode] | dict[str, SettingNode] | None
     origin: Origin
@@ -38,7 +44,10 @@ class SettingNode:
 
 @dataclass(frozen=True, slots=True)
 class _TranslationContext:
-    """A context that warns if a setting has no counterpart, and refuses it on a `ValueError`."""
+    """The context manager that turns errors in the translation of a setting into warnings or a ConfigError.
+
+    A setting without a counterpart gives a warning. A `ValueError` rejects the input.
+    """
 
     owner: ImportedAgent | ImportResult
     setting: str
@@ -56,7 +65,7 @@ class _TranslationContext:
 
 
 class SourceSettings:
-    """One mapping of settings, from which a translation takes those that it knows."""
+    """One section of another tool's settings, which tracks the settings that were translated."""
 
     def __init__(
         self,
@@ -66,7 +75,7 @@ class SourceSettings:
         expand: Callable[[str, Origin], str] | None = None,
         path: str = "",
     ) -> None:
-        """Begin with all settings unused.
+        """Wrap a mapping node, with all its settings marked as unused.
 
         Args:
             node: the mapping.
@@ -94,21 +103,24 @@ class SourceSettings:
         return iter(self._nodes_by_name)
 
     def find_origin(self, name: str) -> Origin | None:
-        """Return the line of a setting; None: the source does not have it."""
+        """Return the source line of a setting, or None if the setting is missing."""
         return self._nodes_by_name[name].origin if name in self._nodes_by_name else None
 
     def locate(self, name: str) -> Origin:
-        """Return the line of a setting, or that of the mapping if it does not have it."""
+        """Return the source line of a setting, or the line of its section if the setting is missing."""
         return self.find_origin(name) or self.node.origin
 
     def add_warning(self, name: str, reason: str) -> None:
-        """Record a warning about a setting, if the source has it."""
+        """Mark a setting as used, and record a warning about it if it is set in the source."""
         self._unused_nodes.pop(name, None)
         if origin := self.find_origin(name):
             self.owner.add_warning(origin, self._path + name, reason)
 
     def take_node(self, name: str) -> SettingNode | None:
-        """Mark a setting as used and return it; None if it is missing, empty, or unknown (with a warning)."""
+        """Mark a setting as used and return its node, or None if it is missing, empty or unknown.
+
+        An unknown value also gets a warning.
+        """
         self._unused_nodes.pop(name, None)
         node = self._nodes_by_name.get(name)
         if node is not None and isinstance(node.value, UnknownValue):
@@ -117,45 +129,57 @@ class SourceSettings:
         return None if node is None or node.value is None else node
 
     def mark_translated(self, *names: str) -> None:
-        """Mark settings as used that were translated elsewhere, or hold here anyway. Names may have `*`."""
+        """Mark settings as used, so that they get no warning. The names may contain `*`.
+
+        It is for settings that were translated elsewhere, or that hold in quaestor anyway.
+        """
         self._unused_nodes = {
             key: node for key, node in self._unused_nodes.items() if not any(fnmatchcase(key, one) for one in names)
         }
 
     def take_section(self, name: str) -> SourceSettings:
-        """Return the settings below a name."""
+        """Mark a nested section as used, and return its settings."""
         node = self.take_node(name) or SettingNode(None, self.locate(name))
         section = SourceSettings(node, self.owner, expand=self._expand, path=f"{self._path}{name}.")
         self._subsections.append(section)
         return section
 
     def take_items(self, name: str) -> list[SettingNode]:
-        """Return the items of a list. One value counts as a list of one."""
+        """Mark a setting as used, and return its items as a list. A single value counts as a list of one."""
         node = self.take_node(name)
         return [] if node is None else node.value if isinstance(node.value, list) else [node]
 
     def guard_translation(self, name: str, origin: Origin) -> _TranslationContext:
-        """Return the context in which a setting is translated."""
+        """Return a context manager that reports errors in the translation of a setting at its source line."""
         return _TranslationContext(self.owner, self._path + name, origin)
 
     def expand_node(self, node: SettingNode) -> str:
-        """Return a single value as text, with the tool's placeholders replaced. Call it within `guard_translation`."""
+        """Return a node's value as text, with the other tool's placeholders expanded.
+
+        Call it within `guard_translation`.
+        """
         text = as_text(node)
         return self._expand(text, node.origin) if self._expand else text
 
     def take_parsed(self, name: str, parse: Callable[[str], T]) -> T | None:
-        """Parse the text of a setting; return None if it is missing, or has no counterpart (with a warning)."""
+        """Mark a setting as used and parse its text, or return None if it is missing or untranslatable.
+
+        An untranslatable setting also gets a warning.
+        """
         if node := self.take_node(name):
             with self.guard_translation(name, node.origin):
                 return parse(self.expand_node(node))
         return None
 
     def take_text(self, name: str) -> str | None:
-        """Return the text of a setting, which may have placeholders for variables."""
+        """Mark a setting as used and return its text, which may contain placeholders for variables."""
         return self.take_parsed(name, str)
 
     def take_value(self, name: str, parse: Callable[[str], T], default: T) -> T:
-        """Return the value of a setting that must be known now, such as a number."""
+        """Mark a setting as used and parse it, with its variables replaced by their current values.
+
+        It is for values that must be known during the import, such as numbers.
+        """
 
         def parse_now(text: str) -> T | None:
             now = resolve_placeholders(text).strip()
@@ -169,7 +193,7 @@ class SourceSettings:
     def translate_to_key(
         self, name: str, key: str, parse: Callable[[str], Value], default: Value | None = None
     ) -> None:
-        """Translate a setting into a key of the agent that owns these settings."""
+        """Parse a setting, and store the result under a configuration key of the imported agent."""
         assert isinstance(self.owner, ImportedAgent)  # noqa: S101 - for the type checker
         value = self.take_value(name, parse, default)
         if value is not None:
@@ -186,7 +210,7 @@ class SourceSettings:
 
 
 def as_text(node: SettingNode) -> str:
-    """Return a single value as text, as JavaScript writes it.
+    """Format a scalar setting as text, the way JavaScript would print it.
 
     Raises:
         NoCounterpartError: the value is unknown.

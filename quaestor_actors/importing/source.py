@@ -1,4 +1,4 @@
-"""Reads the files of another tool, and remembers their comments and who may read them."""
+"""Reads another tool's configuration files, and records their comments and read permissions."""
 
 from __future__ import annotations
 
@@ -31,16 +31,16 @@ _FORBIDDEN_PATTERNS: Final = (
 
 @dataclass(frozen=True, slots=True, order=True)
 class Origin:
-    """A line of a file."""
+    """The file and line number from which an imported setting comes."""
 
     file: Path
-    """The absolute path."""
+    """The absolute path of the imported file."""
     line: int = 0
-    """The number of the line, from 1; 0 means the whole file."""
+    """The line number, starting at 1. The value 0 stands for the whole file."""
 
     @property
     def name(self) -> str:
-        """The file as the user would type it."""
+        """The file's path for messages, relative to the current directory if the file is inside it."""
         here = find_current_directory()
         return escape_unprintable(str(self.file.relative_to(here) if self.file.is_relative_to(here) else self.file))
 
@@ -48,19 +48,22 @@ class Origin:
         return f"{self.name}:{self.line}" if self.line else self.name
 
     def build_error(self, message: str) -> ConfigError:
-        """Return the error for bad input at this line."""
+        """Return a ConfigError with the given message that points at this line."""
         return ConfigError(
             (ConfigFault(file=str(self), line=0, column=0, path="", message=escape_unprintable(message)),)
         )
 
 
 class SourceFile:
-    """The text of one file, whose lines end with a line feed."""
+    """The decoded text and the comments of one imported file.
+
+    Its lines end with a line feed.
+    """
 
     def __init__(self, file: Path, raw: bytes) -> None:
         self.file = file
         self.comments: dict[int, list[str]] = {}
-        """The comments above and beside each line that has more than a comment."""
+        """The file's comments, by the number of the code line that they are above or next to."""
         try:
             text = decode_bytes(raw)
         except UnicodeError:
@@ -77,11 +80,11 @@ class SourceFile:
                 raise self.locate_offset(found.start()).build_error(message)
 
     def locate_offset(self, offset: int) -> Origin:
-        """Return the line of a place in the text."""
+        """Return the source line that contains the given character offset."""
         return Origin(self.file, bisect_right(self._line_starts, offset))
 
     def keep_comments(self, spans: Iterable[tuple[int, int]]) -> None:
-        """Remember the comments, given by their starts and ends in the text, in order.
+        """Record the file's comments, given as ordered (start, end) offsets in the text.
 
         Raises:
             ConfigError: a byte outside of them is not UTF-8.
@@ -105,7 +108,7 @@ class SourceFile:
 
 
 def _assign_comment_lines(lines: list[str], code: list[str]) -> dict[int, int]:
-    """Map each line to the line that a comment in it is about: as a rule, the next line with code.
+    """Map each line number to the code line that its comment describes, usually the next one.
 
     Comments that end a paragraph with code, or the file, belong to the last line with code.
     """
@@ -123,13 +126,13 @@ def _assign_comment_lines(lines: list[str], code: list[str]) -> dict[int, int]:
 
 
 class SourceFiles:
-    """All files that an import has read."""
+    """The cache of all files that an import has read."""
 
     def __init__(self) -> None:
         self.files: dict[Path, SourceFile] = {}
 
     def read(self, file: Path, named_at: Origin | None = None) -> SourceFile:
-        """Return a file. `named_at` is the line of another file that names it.
+        """Read and cache a file to import. `named_at` is the line of another file that refers to it.
 
         Raises:
             ConfigError: it cannot be read, or is no text.
@@ -151,7 +154,7 @@ class SourceFiles:
 
     @property
     def are_public(self) -> bool:
-        """Whether every user of this machine may read all of the files."""
+        """Whether every user of this machine may read all of the imported files."""
         real = [file.resolve() for file in self.files]
         directories = {directory for file in real for directory in file.parents}
         return all(file.stat().st_mode & stat.S_IROTH for file in real) and all(
@@ -160,5 +163,8 @@ class SourceFiles:
 
 
 def make_absolute(path: Path) -> Path:
-    """Make a path absolute without resolving links, so that one like `current` follows the next release."""
+    """Make a path absolute without resolving symbolic links.
+
+    A link such as `current` then follows the next release.
+    """
     return Path(paths.make_absolute(path))

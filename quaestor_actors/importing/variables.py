@@ -1,4 +1,4 @@
-"""The variables of the compose tools: `${NAME:-default}` in values, lists of variables, and dotenv files."""
+"""Handles environment variables in compose files: `${NAME:-default}`, variable lists and dotenv files."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ _VARIABLE_PATTERN: Final = re.compile(r"\$(?:\$|([A-Za-z_]\w*)|\{([A-Za-z_]\w*)(
 
 
 def read_dotenv(sources: SourceFiles, file: Path) -> dict[str, str]:
-    """Return a dotenv file's variables, with placeholders for those they refer to; none if it is missing."""
+    """Read the variables of a dotenv file, or return an empty dict if the file is missing.
+
+    References to other variables become placeholders.
+    """
     variables: dict[str, str] = {}
     for line in parse_stream(io.StringIO(sources.read(file).text)) if is_file(file) else ():
         if line.key is not None and line.value is not None:
@@ -33,7 +36,7 @@ def read_dotenv(sources: SourceFiles, file: Path) -> dict[str, str]:
 
 
 def interpolate_variables(text: str, dotenv_values: Mapping[str, str], *, only_braces: bool = False) -> str:
-    """Replace the variables in a text by placeholders. The values in `dotenv_values` become their defaults.
+    """Replace the `${NAME}` references in a text with placeholders, using `dotenv_values` as defaults.
 
     With `only_braces`, `$NAME` stays as it is.
 
@@ -60,9 +63,9 @@ def interpolate_variables(text: str, dotenv_values: Mapping[str, str], *, only_b
 
 
 def take_variables(settings: SourceSettings, name: str, dotenv_values: Mapping[str, str]) -> dict[str, ImportedValue]:
-    """Return the variables of a mapping, or of a list of `NAME=value`.
+    """Return the environment variables in a setting that is a mapping or a list of `NAME=value`.
 
-    One without a value has that of the dotenv file, which is `dotenv_values`. Else the member inherits it.
+    A variable without a value gets its value from `dotenv_values`. Otherwise the member inherits it.
     """
     found: dict[str, ImportedValue] = {}
 

@@ -11,14 +11,14 @@ from quaestor_actors.importing.source import Origin
 
 
 def format_warning_locations(file: str, warnings: Sequence[TranslationWarning]) -> str:
-    """Return the lines and settings that one file's warnings concern: `web.conf:3,9 stdout_logfile`."""
+    """Format the lines and settings that one file's warnings refer to: `web.conf:3,9 stdout_logfile`."""
     lines = ",".join(dict.fromkeys(str(warning.origin.line) for warning in warnings if warning.origin.line))
     settings = ", ".join(dict.fromkeys(warning.setting for warning in warnings))
     return escape_unprintable(f"{file}:{lines} {settings}" if lines else f"{file} {settings}".rstrip())
 
 
 def format_warning_report(result: ImportResult) -> Iterator[str]:
-    """Yield the lines for a terminal: each reason once, and below it the settings that it concerns."""
+    """Yield the import's warnings as terminal lines, grouped by reason with the affected settings below."""
     reasons: dict[str, dict[Path, list[TranslationWarning]]] = {}
     for warning in sorted({*result.warnings, *(warning for agent in result.agents for warning in agent.warnings)}):
         reasons.setdefault(warning.reason, {}).setdefault(warning.origin.file, []).append(warning)

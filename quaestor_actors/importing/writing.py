@@ -1,4 +1,4 @@
-"""Writes an import as the text of `quaestor.cluster.config.yml`, with the source's comments and warnings."""
+"""Writes the result of an import as `quaestor.cluster.config.yml`, with comments and warnings."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ _SHAREABLE_KEYS: Final = (
     "logMaxMegabytes",
     "logFiles",
 )
-"""The keys that go to `agentDefaults` if all agents have them."""
+"""The configuration keys that are moved to `agentDefaults` if all agents set them."""
 _KEYS_SHARED_ONLY_IF_EQUAL: Final = frozenset({"workingDirectory", "user", "umask"})
 
 _PLAIN_SCALAR_PATTERN: Final = re.compile(
@@ -50,7 +50,7 @@ _WIDTH: Final = 118
 
 
 def render_configuration(result: ImportResult, *, name: str, directory: Path) -> str:
-    """Return the text of the configuration that will lie in a directory."""
+    """Render an import's result as the text of a configuration file that will be saved in `directory`."""
     comments = _Comments(result)
     defaults, variables = _compute_agent_defaults(result.agents), _find_shared_variables(result.agents, comments)
     lines = [*_format_comments(comments.head, ""), *([""] if comments.head else [])]
@@ -92,7 +92,10 @@ def render_configuration(result: ImportResult, *, name: str, directory: Path) ->
 
 
 class _Comments:
-    """The comments of the sources, by the source line above whose translation each is written."""
+    """The comments of the imported files, indexed by the source line of the setting that they precede.
+
+    Each is written above the translation of that line.
+    """
 
     def __init__(self, result: ImportResult) -> None:
         self.head: list[str] = []
@@ -121,7 +124,10 @@ def _iter_origins(agent: ImportedAgent) -> Iterator[Origin]:
 
 
 def _compute_agent_defaults(agents: list[ImportedAgent]) -> dict[str, Value]:
-    """Return the most common value of each key that all agents have. Jobs ignore the keys that they cannot have."""
+    """Compute `agentDefaults` from the most common value of each key that all agents set.
+
+    Jobs ignore the keys that they cannot have.
+    """
     defaults: dict[str, Value] = {}
     for key in _SHAREABLE_KEYS:
         values = [agent.get(key) for agent in agents if not (agent.get("schedule") and key in {"probe", "restart"})]
@@ -134,7 +140,10 @@ def _compute_agent_defaults(agents: list[ImportedAgent]) -> dict[str, Value]:
 
 
 def _find_shared_variables(agents: list[ImportedAgent], comments: _Comments) -> dict[str, Value]:
-    """Return the variables that all agents have. With a comment they stay at their agents."""
+    """Return the environment variables that all agents set to the same value.
+
+    A variable with a comment stays with its agents.
+    """
 
     def is_shared(key: str, entry: ImportedValue) -> bool:
         entries = [agent.variables.get(key) for agent in agents]
@@ -160,14 +169,14 @@ def _format_key_line(key: str, value: Value, directory: Path, indent: str) -> st
 
 
 def _make_relative(path: str, directory: Path) -> str:
-    """Return a path within the directory of the configuration relative to it, so that both can move together."""
+    """Make a path relative if it is inside the configuration's directory, so that both can move together."""
     if has_placeholders(path) or not Path(path).is_relative_to(directory) or directory == directory.parent:
         return path
     return "." if Path(path) == directory else f"./{Path(path).relative_to(directory)}"
 
 
 def _quote_argument(word: str) -> str:
-    """Return an argument in the quotes that it needs."""
+    """Quote a command-line argument if it needs quotes."""
     if "'" in word and not re.search(r'["\\]', word) and not find_misspelt_placeholder(word):
         return f'"{word}"'
     quoted = shlex.quote(word)
@@ -193,7 +202,7 @@ def _escape_quotes(text: str) -> str:
 
 
 def _format_flow_item(text: str) -> str:
-    """Return a text for a list or a mapping in brackets."""
+    """Format a string as an item of a YAML flow collection, such as `[a, b]` or `{a: b}`."""
     scalar = _format_scalar(text)
     return f'"{_escape_quotes(scalar)}"' if scalar == text and "," in text else scalar
 
@@ -213,7 +222,7 @@ def _wrap_comment(text: str, indent: str) -> list[str]:
 
 
 def _format_warnings(warnings: Iterable[TranslationWarning], indent: str, comments: _Comments) -> Iterator[str]:
-    """Yield the warnings as comments; those of one file with the same reason share a line."""
+    """Yield the warnings as YAML comments, with one line per file and reason."""
     alike: dict[tuple[Path, str], list[TranslationWarning]] = {}
     for warning in sorted(set(warnings)):
         alike.setdefault((warning.origin.file, warning.reason), []).append(warning)

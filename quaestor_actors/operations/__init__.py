@@ -1,1 +1,4 @@
-"""What the commands and the HTTP API share: actions, reports, waiting, queries and views. It imports no click."""
+"""The actions, reports, waits, queries and views that the commands and the HTTP API share.
+
+This package does not import click.
+"""

@@ -1,4 +1,4 @@
-"""Commands that messages advise the user to run."""
+"""Formats the `quaestor` command lines that messages suggest to the user."""
 
 from __future__ import annotations
 
@@ -7,10 +7,13 @@ from collections.abc import Callable
 from contextvars import ContextVar
 
 cluster_option_reader: ContextVar[Callable[[], str | None]] = ContextVar("cluster_option_reader", default=lambda: None)
-"""The function that returns the `--cluster` of the running command. The command line sets it; the API has none."""
+"""A context variable with the function that returns the current command's `--cluster` option.
+
+The command line sets it, and the API has none.
+"""
 
 
 def format_advised_command(*words: str) -> str:
-    """Return a command line that can be copied; it has the `--cluster` of the current command."""
+    """Return a `quaestor` command line to suggest to the user, with the current command's `--cluster`."""
     name = cluster_option_reader.get()()
     return shlex.join(("quaestor", *words, *(() if name is None else ("--cluster", name))))

@@ -19,9 +19,12 @@ class ExitCode(IntEnum):
     CONFLICT = 5
     """The request contradicts the current state, or names something that does not exist."""
     TIMED_OUT = 124
-    """A wait has timed out; the code of timeout(1). Only commands that wait return this."""
+    """The exit code when a wait has timed out, as with timeout(1).
+
+    Only commands that wait return it.
+    """
     INTERRUPTED = 130
-    """Ctrl+C; the code that shells use."""
+    """The exit code after Ctrl+C, as in shells."""
 
 
 _EXIT_CODES_BY_ERROR: tuple[tuple[type[QuaestorError], ExitCode], ...] = (

@@ -1,4 +1,4 @@
-"""The times and periods that users type to select events and output."""
+"""Parses the times and periods that users give to `--since` and `--until` to select events and output."""
 
 from __future__ import annotations
 
@@ -25,7 +25,10 @@ class ParsedTime:
     at: float
     """The time in seconds since the epoch."""
     later_today_at: float | None = None
-    """Today's occurrence of a bare time of day that is still to come; `at` is then yesterday's. Otherwise None."""
+    """Today's occurrence of a time of day without a date, if it is still in the future, or else None.
+
+    In that case `at` is yesterday's occurrence.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +39,7 @@ class Period:
     until: float | None = None
 
     def __bool__(self) -> bool:
-        """Return whether there is a limit."""
+        """Return whether the period has a start or an end."""
         return self.since is not None or self.until is not None
 
     def contains(self, at: float) -> bool:
@@ -48,7 +51,7 @@ UNLIMITED_PERIOD = Period()
 
 
 def parse_time(text: str, now: datetime) -> ParsedTime:
-    """Return the time that a text names.
+    """Parse a relative or absolute time, such as `10m` or `yesterday 03:15`.
 
     Args:
         text: a duration before now (`10m`, `1h30m`), a time of day (`03:15`), a day (`yesterday`, `2026-12-22`), both
@@ -102,7 +105,7 @@ def parse_time_argument(value: object) -> ParsedTime:
 
 
 def build_period(since: ParsedTime | None, until: ParsedTime | None, now: float) -> Period:
-    """Return the period between two times that somebody has typed.
+    """Return the period between the parsed values of `--since` and `--until`.
 
     Raises:
         ValueError: there is no such period.

@@ -1,4 +1,7 @@
-"""Remarks that accompany the data: a command prints them on standard error, the HTTP API sends them to its client."""
+"""Passes remarks, the comments that accompany a result, to the user.
+
+A command prints them on standard error, and the HTTP API sends them to its client.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ _collected_remarks: ContextVar[list[str] | None] = ContextVar("remarks", default
 
 
 def emit_remark(text: str) -> None:
-    """Tell the user something that the data does not say, such as the host that is missing in it."""
+    """Print or collect a remark about a result, for example that a host is missing from it."""
     collected = _collected_remarks.get()
     if collected is None:
         print(f"quaestor: {text}", file=sys.stderr, flush=True)  # noqa: T201 - this is for a command
@@ -21,7 +24,10 @@ def emit_remark(text: str) -> None:
 
 @contextmanager
 def collect_remarks() -> Iterator[list[str]]:
-    """Collect the remarks that are made within, also on threads to which this context is copied."""
+    """Collect the remarks emitted inside the `with` block instead of printing them.
+
+    This includes threads to which the context is copied.
+    """
     remarks: list[str] = []
     token = _collected_remarks.set(remarks)
     try:

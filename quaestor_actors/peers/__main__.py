@@ -65,7 +65,11 @@ def main() -> int:
 
 
 def _fork_daemon(directory: DaemonDirectory, *, idle_s: float, has_etcd: bool) -> int:
-    """Run the daemon in a child of this process: the service that has started this one must have no unknown child."""
+    """Fork the peers daemon, and return the exit code of the parent or of the daemon.
+
+    The daemon runs in a child of this process, because the service that has started this process must have no unknown
+    child.
+    """
     ready, is_ready = os.pipe()
     if os.fork():
         os.close(is_ready)

@@ -14,7 +14,10 @@ T = TypeVar("T")
 
 
 async def run_in_daemon_thread(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-    """Run a function on a daemon thread and return its result. Unlike asyncio's, it never delays exit."""
+    """Run a function on a daemon thread, and return its result.
+
+    Unlike asyncio's threads, that thread never delays the exit of the process.
+    """
     loop = asyncio.get_running_loop()
     result: asyncio.Future[T] = loop.create_future()
 

@@ -24,7 +24,7 @@ class ChangeQueue:
         self._in_flight_count = 0
 
     def add(self, change: ChangeStore) -> None:
-        """Send a change, now or later."""
+        """Queue a change for etcd, and send it as soon as few enough others are in flight."""
         self._queued_changes.append(change)
         self._send_next()
 

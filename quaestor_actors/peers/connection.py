@@ -1,4 +1,4 @@
-"""The daemon's side of one connection: it turns lines into messages, and messages into lines."""
+"""The peers daemon's end of a client connection, which exchanges messages as lines of JSON."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ if TYPE_CHECKING:
 MAX_NESTING_DEPTH = 50
 """The maximum depth to which the objects and lists of a message may be nested."""
 STUCK_READER_TIMEOUT_S = 5.0
-"""The seconds after which a process that reads nothing counts as hung."""
+"""The seconds after which a client process that reads no messages counts as hung."""
 
 
 class ControlConnection(asyncio.Protocol):
-    """A connection with a service or a command."""
+    """The peers daemon's connection with one client, which is a service or a command."""
 
     _transport: asyncio.Transport
 
@@ -50,7 +50,7 @@ class ControlConnection(asyncio.Protocol):
         self.number = number
         self.opened_at = read_boot_clock()
         self.process: ProcessId | None = None
-        """The process at the other end."""
+        """The client process at the other end of the connection."""
         self._refusal = refusal
         self._on_message = on_message
         self._on_closed = on_closed
@@ -59,7 +59,10 @@ class ControlConnection(asyncio.Protocol):
         self._is_paused = False
         self._stuck_since: float | None = None
         self._writable_event = asyncio.Event()
-        """The event that is set while the process has read most of what was sent, or never will."""
+        """The event that is set while more can be sent, or once the connection has ended.
+
+        More can be sent while the client has read most of what was sent.
+        """
         self._writable_event.set()
 
     @property
@@ -69,16 +72,16 @@ class ControlConnection(asyncio.Protocol):
 
     @property
     def unread_bytes(self) -> int:
-        """The number of bytes in the write buffer that the process has yet to read."""
+        """The number of bytes in the write buffer that the client has yet to read."""
         return self._transport.get_write_buffer_size()
 
     @property
     def is_writable(self) -> bool:
-        """Whether the process has read most of what was sent."""
+        """Whether more can be sent, because the client has read most of what was sent."""
         return self._writable_event.is_set()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Look up the process at the other end. Only this user's, and root's, may talk to the daemon."""
+        """Identify the client process, and refuse it unless it belongs to this user or to root."""
         assert isinstance(transport, asyncio.Transport)  # noqa: S101 - that of a stream socket
         self._transport = transport
         connected: socket.socket = transport.get_extra_info("socket")
@@ -96,7 +99,7 @@ class ControlConnection(asyncio.Protocol):
         self.process = ProcessId(pid=pid, start_ticks=ticks)
 
     def data_received(self, data: bytes) -> None:
-        """Handle all whole lines."""
+        """Buffer the received bytes, and handle each complete line as a message."""
         *lines, self._partial_line = (self._partial_line + data).split(b"\n")
         self._pending_lines += lines
         self._handle_lines()
@@ -104,12 +107,12 @@ class ControlConnection(asyncio.Protocol):
             self.refuse("input", f"a message is longer than {MAX_LINE_BYTES:,} bytes")
 
     def pause_messages(self) -> None:
-        """Handle no further message before `resume_messages`."""
+        """Stop handling the client's messages until `resume_messages` is called."""
         self._is_paused = True
         self._transport.pause_reading()
 
     def resume_messages(self) -> None:
-        """Continue to handle messages."""
+        """Continue to handle the client's messages after `pause_messages`."""
         self._is_paused = False
         self._transport.resume_reading()
         self._handle_lines()
@@ -129,21 +132,21 @@ class ControlConnection(asyncio.Protocol):
         self._on_closed(self)
 
     def pause_writing(self) -> None:
-        """Record that the process does not read what was sent."""
+        """Record that the write buffer is full, because the client does not read."""
         self._stuck_since = asyncio.get_running_loop().time()
         self._writable_event.clear()
 
     def resume_writing(self) -> None:
-        """Record that the process reads again."""
+        """Record that the write buffer has drained, because the client reads again."""
         self._stuck_since = None
         self._writable_event.set()
 
     async def wait_until_writable(self) -> None:
-        """Wait until the process has read most of what was sent."""
+        """Wait until the client has read most of what was sent."""
         await self._writable_event.wait()
 
     def send(self, message: DaemonMessage) -> None:
-        """Send a message."""
+        """Send a message to the client as one line of JSON."""
         self.send_line(encode_line(message))
 
     def send_line(self, line: bytes) -> None:
@@ -160,7 +163,7 @@ class ControlConnection(asyncio.Protocol):
         self._transport.write(line)
 
     def refuse(self, kind: RefusalKind, reason: str) -> None:
-        """Tell the process why the daemon refuses it, and close the connection."""
+        """Tell the client why the daemon refuses it, and close the connection."""
         self.send({"refused": {"kind": kind, "reason": reason}})
         self.close()
 
@@ -173,7 +176,7 @@ class ControlConnection(asyncio.Protocol):
 
 
 def _parse_message(line: bytes) -> JsonObject:
-    """Return the message of a line.
+    """Parse one line from a client as a JSON object.
 
     Raises:
         ValueError: it has none, or one that could not be passed on as JSON, in UTF-8.

@@ -36,7 +36,7 @@ RESERVED_FILES = 50
 
 
 class DaemonExitReason(Enum):
-    """Why the daemon ends."""
+    """The reason why the peers daemon exits."""
 
     IDLE = auto()
     STOPPED = auto()
@@ -48,7 +48,10 @@ class DaemonExitReason(Enum):
 
 
 class PeersDaemon:
-    """The peers daemon of one directory, which is its working directory."""
+    """The daemon that connects the group members of one machine to etcd.
+
+    It serves one directory, which is its working directory.
+    """
 
     _stop_event: asyncio.Event
 
@@ -70,7 +73,7 @@ class PeersDaemon:
         self._last_connection_number = 0
         self._max_connections = (getrlimit(RLIMIT_NOFILE)[0] - RESERVED_FILES) // 2
         self._service_followers: dict[int, list[ServiceDocument] | None] = {}
-        """The connections that follow the services, each with the last list that it got."""
+        """The last list of services that each subscriber got, by connection number."""
         self._etcd = OwnEtcd(etcd)
         self._process_lock = ProcessLock(ProcessRole.PEERS_DAEMON, directory.path)
         self._records = GroupEventLog()
@@ -89,7 +92,10 @@ class PeersDaemon:
         self._log = logging.getLogger("daemon")
 
     def run(self) -> int:
-        """Run until the daemon ends, and return the exit code. It is not 0 if another must start at once."""
+        """Run the daemon until it exits, and return the exit code.
+
+        The code is not 0 if another daemon must start at once.
+        """
         return int(asyncio.run(self._serve_until_exit()) is DaemonExitReason.BROKEN)
 
     async def _serve_until_exit(self) -> DaemonExitReason:
@@ -128,7 +134,7 @@ class PeersDaemon:
         return end
 
     async def _wait_for_exit_reason(self) -> DaemonExitReason:
-        """Wait until the daemon has to end, and return the reason."""
+        """Do the periodic housekeeping until the daemon has to exit, and return the reason."""
         busy_at = time.monotonic()
         while True:
             try:
@@ -154,7 +160,10 @@ class PeersDaemon:
     # The event loop, for sessions
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Run a coroutine as a task; an exception in it ends the daemon, and services start the next one."""
+        """Run a coroutine as a background task, whose failure makes the daemon exit.
+
+        The services then start the next daemon.
+        """
         task = asyncio.get_running_loop().create_task(coroutine)
         self._tasks.add(task)
         task.add_done_callback(self._on_task_done)
@@ -212,7 +221,7 @@ class PeersDaemon:
                 case _:
                     self._requests.handle(connection, name, fields)
 
-    # Updates for the followers of services
+    # Updates for the subscribers to the list of services
 
     def _notify_service_followers(self) -> None:
         if not self._service_followers:

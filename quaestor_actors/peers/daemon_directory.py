@@ -19,11 +19,14 @@ LOCK_TIMEOUT_S = 15.0
 """The seconds to wait for another daemon that holds the lock: it may be starting or exiting."""
 LOCK_POLL_INTERVAL_S = 0.02
 LISTEN_BACKLOG = 4096
-"""The number of services that may connect at once."""
+"""The backlog of the control socket, which is the number of services that may connect at once."""
 
 
 class DaemonDirectory:
-    """A directory that this process has locked. The lock ends with the process, and with its forked child."""
+    """The peers daemon's directory, which this process has locked.
+
+    The lock ends with the process, and with its forked child.
+    """
 
     def __init__(self, path: Path, lock: IO[str]) -> None:
         """Store the directory's path and its locked file."""
@@ -61,7 +64,9 @@ class DaemonDirectory:
 
 
 def lock_directory(path: Path) -> DaemonDirectory | None:
-    """Create and lock the directory; None if another daemon holds it and listens on its control socket.
+    """Create and lock the daemon's directory, or return None if another daemon already serves it.
+
+    That daemon holds the lock and listens on its control socket.
 
     Raises:
         OperationError: the directory is unusable, or another process has the lock and does not listen.

@@ -31,20 +31,23 @@ STANDALONE_ARGUMENTS = (
     # It is alone, and still waits for other candidates before each start. This is the least time.
     *("--heartbeat-interval=100", "--election-timeout=500"),
 )
-"""The standalone etcd's arguments. Its sockets are in the working directory, named like host:port."""
+"""The arguments of the etcd that serves the groups of this machine alone.
+
+Its sockets are in the working directory, named like host:port.
+"""
 
 
 class EtcdPlan(NamedTuple):
-    """How the daemon starts an etcd."""
+    """The settings with which the peers daemon starts an etcd."""
 
     name: str
     """The name of the etcd, which is the prefix of its files."""
     module: str
-    """The module that runs as a program and replaces itself by this etcd."""
+    """The Python module that is run to start this etcd, and that then execs the etcd program."""
     data_directory: str
-    """Its data directory."""
+    """The data directory of the etcd."""
     arguments: tuple[str, ...] = ()
-    """The module's arguments, which follow the pid of its parent and the program."""
+    """The extra arguments of the start module, after the parent's pid and the path of etcd."""
     is_adopted: bool = False
     """Whether the daemon's parent adopts the etcd, so that it outlives the daemon."""
 
@@ -53,7 +56,10 @@ STANDALONE_PLAN = EtcdPlan(STANDALONE_ETCD_NAME, "quaestor_actors.peers.etcd_pro
 
 
 def fork_etcd(program: str) -> int:
-    """Start etcd from a process without threads, and return its pid."""
+    """Start the standalone etcd by a fork, and return its pid.
+
+    This process must have no threads.
+    """
     parent = os.getpid()
     if pid := os.fork():
         return pid
@@ -64,7 +70,7 @@ def fork_etcd(program: str) -> int:
 
 
 def spawn_etcd(program: str, plan: EtcdPlan) -> int:
-    """Start etcd from a process with threads, and return its pid.
+    """Start etcd in a way that is safe in a process with threads, and return its pid.
 
     Raises:
         OSError: the system cannot start a process now.
@@ -79,7 +85,7 @@ def spawn_etcd(program: str, plan: EtcdPlan) -> int:
 
 
 def find_running_etcd(name: str) -> int | None:
-    """Return the pid of an etcd that an earlier daemon has started; None: there is none."""
+    """Return the pid of an etcd that an earlier daemon has started, or None if there is none."""
     lock = os.open(f"{name}.lock", os.O_RDWR | os.O_CREAT, 0o600)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -106,7 +112,10 @@ def _exec_standalone_etcd(parent: int, program: str) -> None:
 
 
 def prepare_etcd_process(parent: int, name: str) -> None:
-    """Have this process end with its parent, and give it the log and the lock of an etcd."""
+    """Prepare this process to become an etcd that dies with its parent.
+
+    Its output goes to the etcd's log, and it takes the etcd's lock.
+    """
     # Imported here, so that the daemon starts sooner.
     from quaestor_actors.adapters.machine.parent_process import die_with_parent_pid  # noqa: PLC0415
 

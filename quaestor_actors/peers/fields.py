@@ -1,4 +1,7 @@
-"""Reads the fields of members' messages: docs/peers-protocol.md. Wrong ones are an `UnusableMessageError`."""
+"""Reads and validates the fields of the messages that members send to the peers daemon.
+
+See docs/peers-protocol.md. A wrong field raises `UnusableMessageError`.
+"""
 
 from __future__ import annotations
 
@@ -22,11 +25,20 @@ if TYPE_CHECKING:
     from quaestor_actors.util.json_types import JsonObject
 
 MAX_VALUE_BYTES = 1_000_000
-"""The maximum size of a value. etcd takes requests of 1.5 MB."""
+"""The maximum size of a value that a member stores in etcd, in bytes.
+
+etcd takes requests of 1.5 MB.
+"""
 MAX_CHANGE_BYTES = 1_100_000
-"""The maximum size of a change of a shared state: a value of `MAX_VALUE_BYTES` and some more keys."""
+"""The maximum size of one change of a group's shared state, in bytes.
+
+It allows a value of `MAX_VALUE_BYTES` and some more keys.
+"""
 MAX_KEYS = 100
-"""The maximum number of keys in one change. etcd takes 128, and the daemon needs some itself."""
+"""The maximum number of keys in one change of a group's shared state.
+
+etcd takes 128, and the daemon needs some itself.
+"""
 MAX_TEXT_BYTES = 512
 """The maximum size of a key or a name."""
 MAX_WAIT_S = 86_400.0
@@ -43,7 +55,7 @@ def read_number(fields: JsonObject, name: str) -> int:
 
 
 def read_text(fields: JsonObject, name: str, *, is_required: bool = False) -> str:
-    """Return a field that must be a short text; a missing one is empty."""
+    """Return a message's field that must be a short text, or an empty string if it is missing."""
     found = fields.get(name) or ""
     if not isinstance(found, str) or len(found.encode()) > MAX_TEXT_BYTES:
         raise UnusableMessageError(f"{name} must be a text of at most {MAX_TEXT_BYTES} bytes")
@@ -53,7 +65,7 @@ def read_text(fields: JsonObject, name: str, *, is_required: bool = False) -> st
 
 
 def read_value(fields: JsonObject) -> str | None:
-    """Return the field `value`, which is a long text or None."""
+    """Return a message's field `value`, which must be null or a text of at most `MAX_VALUE_BYTES`."""
     found = fields.get("value")
     if found is not None and (not isinstance(found, str) or len(found.encode()) > MAX_VALUE_BYTES):
         raise UnusableMessageError(f"value must be a text of at most {MAX_VALUE_BYTES:,} bytes, or null")
@@ -61,7 +73,10 @@ def read_value(fields: JsonObject) -> str | None:
 
 
 def read_envelope(fields: JsonObject) -> TellFields:
-    """Return a message for one member, for the leader or for all."""
+    """Validate and return the recipient, payload and trace of a message from one member to others.
+
+    The message is for one member, for the leader or for all.
+    """
     to = None if fields.get("to") is None else read_text(fields, "to", is_required=True)
     found = cast("TellFields", {"to": to, **_read_content(fields)})
     if (trace := fields.get("trace")) is None:
@@ -72,7 +87,7 @@ def read_envelope(fields: JsonObject) -> TellFields:
 
 
 def read_question(fields: JsonObject) -> AskFields:
-    """Return a message that needs an answer."""
+    """Validate and return the fields of a request from one member to another that needs an answer."""
     timeout_s, until = fields.get("timeout_s"), fields.get("until")
     if not _is_duration(timeout_s) or not _is_duration(until, max_s=inf):
         raise UnusableMessageError(f"timeout_s must be seconds from 0 to {MAX_WAIT_S:g}, and until a time")
@@ -85,7 +100,10 @@ def _is_duration(value: object, *, max_s: float = MAX_WAIT_S) -> TypeGuard[float
 
 
 def read_answer(fields: JsonObject) -> tuple[str, MemberAnswer]:
-    """Return the key of a question, and a member's answer to it or its failure."""
+    """Validate a member's answer to a request, and return the request's key with that answer.
+
+    The answer may be a failure.
+    """
     key, content = read_text(fields, "key", is_required=True), _read_content(fields)
     if kind := read_text(fields, "kind"):
         # The daemon passes on kinds that it does not know.
@@ -94,7 +112,7 @@ def read_answer(fields: JsonObject) -> tuple[str, MemberAnswer]:
 
 
 def _read_content(fields: JsonObject) -> ContentFields:
-    """Return the content of a message, which the daemon does not interpret."""
+    """Return the payload of a message between members, which the daemon does not interpret."""
     found = {name: fields[name] for name in ("body", "bytes") if name in fields}
     if not all(isinstance(each, str) for each in found.values()):
         raise UnusableMessageError("body must be the text of a JSON value, and bytes a text in base64")
@@ -102,19 +120,19 @@ def _read_content(fields: JsonObject) -> ContentFields:
 
 
 def read_follow_request(fields: JsonObject) -> FollowFields:
-    """Return a request to follow a shared state."""
+    """Validate and return the fields of a member's request to subscribe to a shared state."""
     since = None if fields.get("since") is None else read_number(fields, "since")
     state = read_text(fields, "state", is_required=True)
     return {"id": fields.get("id"), "state": state, "since": since, "unsafe": fields.get("unsafe") is True}
 
 
 def read_state_key(fields: JsonObject) -> GetFields:
-    """Return the name of a shared state and one of its keys."""
+    """Validate and return the state name and the key in a request to read a shared state."""
     return {"state": read_text(fields, "state", is_required=True), "key": read_text(fields, "key", is_required=True)}
 
 
 def read_change(fields: JsonObject) -> SetFields:
-    """Return a change of a shared state, with its conditions."""
+    """Validate and return the fields of a request to change a shared state, with its conditions."""
     state, values, revisions = (
         read_text(fields, "state", is_required=True),
         fields.get("values"),
@@ -142,7 +160,7 @@ def read_change(fields: JsonObject) -> SetFields:
 
 
 def _measure_json_value(value: object) -> int:
-    """Return the size of a value, which must be the text of a JSON value, or null."""
+    """Return the size in bytes of a shared state's value, which must be JSON text or null."""
     if value is None:
         return 0
     if not isinstance(value, str):

@@ -1,4 +1,6 @@
-"""Sends members what a shared state has, and then each change. `core.follower` decides when to list, watch and check.
+"""Sends a group's shared state, and then each change of it, to the members that subscribe to it.
+
+`core.follower` decides when to list, watch and check.
 
 Each member has a watch of its own in etcd until it knows everything. Then one watch serves all members of this host,
 because each costs the daemon more than sending the change. The daemon keeps no values.
@@ -34,33 +36,42 @@ if TYPE_CHECKING:
     from quaestor_actors.util.json_types import Json
 
 MESSAGE_PART_BYTES = 200_000
-"""The approximate size of the lines in which a large state is sent. Other messages come in between."""
+"""The approximate size in bytes of each message when a large shared state is sent in parts.
+
+Other messages come in between.
+"""
 
 Entry = TypeVar("Entry", bound=KeyValue | Deleted)
 
 
 @dataclass(eq=False, slots=True)
 class StateReader:
-    """One member's request to follow one state."""
+    """One member's subscription to one shared state of its group."""
 
     connection: ControlConnection
     request_id: Json
     """The id that the member has given its request."""
     since: int | None
-    """The member's revision after which it wants all changes; None: it wants a copy of the state."""
+    """The revision after which the member wants all changes, or None if it wants a full copy.
+
+    The number includes the offset of the revisions that members see.
+    """
     revision: int = 0
-    """The revision of etcd up to which the member knows everything; 0: it knows nothing."""
+    """The etcd revision up to which the member has received all changes, or 0 if it has nothing yet."""
     stale_reason: str = ""
-    """The reason why the member's copy may be stale, as it was last told."""
+    """The reason last sent to the member for why its copy of the shared state may be stale."""
     watch: StateWatch | None = None
-    """The watch that serves this reader; None: the reader gets nothing more."""
+    """The etcd watch that serves this subscriber, or None if the subscription has ended."""
 
     def send(self, line: bytes) -> None:
-        """Send a line from `_encode_lines`, prefixed with this reader's request id."""
+        """Send an encoded part of the shared state to the member, prefixed with its request id.
+
+        The line comes from `_encode_lines`.
+        """
         self.connection.send_line(b'{"state":{"id":' + json.dumps(self.request_id).encode() + line)
 
     def leave_watch(self) -> None:
-        """Send nothing more. A watch ends with its last reader."""
+        """Detach this subscriber from its watch, and close the watch if it has no other subscribers."""
         watch, self.watch = self.watch, None
         if watch is not None:
             watch.readers.remove(self)
@@ -68,7 +79,7 @@ class StateReader:
                 watch.close()
 
     def fail(self, kind: FailureKind, reason: str) -> None:
-        """Tell the member why it gets nothing more."""
+        """End the subscription, and send the member the reason."""
         self.connection.send({"failed": {"id": self.request_id, "kind": kind, "reason": reason}})
         self.leave_watch()
 
@@ -84,7 +95,10 @@ class StateWatches:
     by_prefix: dict[str, set[StateWatch]] = field(default_factory=dict)
 
     def add_reader(self, reader: StateReader, prefix: str, check_etcd: Callable[[], Awaitable[str]]) -> None:
-        """Start serving a reader; `check_etcd` returns why this etcd must not be used, or an empty text."""
+        """Start an etcd watch that sends a shared state to a new subscriber.
+
+        `check_etcd` returns why this etcd must not be used, or an empty text.
+        """
         state = KeyFollower(resumes_watch=True)
         if reader.since is not None:
             reader.revision = reader.since - self.get_revision_offset()
@@ -95,7 +109,7 @@ class StateWatches:
 
 
 class StateWatch:
-    """Follows a shared state in etcd for readers that know the same about it.
+    """Watches one shared state in etcd, and sends its changes to subscribers that are in step.
 
     It waits for a slow reader only if that is its only one.
     """
@@ -110,7 +124,7 @@ class StateWatch:
         check_etcd: Callable[[], Awaitable[str]] | None = None,
         unsent: Sequence[KeyValue | Deleted] = (),
     ) -> None:
-        """Adopt the first reader, and start following the state.
+        """Start watching a shared state in etcd for its first subscriber.
 
         Args:
             watches: this becomes one of them.
@@ -124,9 +138,12 @@ class StateWatch:
         self.readers: set[StateReader] = set()
         self._events: asyncio.Queue[follower.FollowerEvent] = asyncio.Queue(maxsize=1)
         self._is_idle = False
-        """Whether the watch waits for the next event, and its readers have got everything."""
+        """Whether the watch waits for the next event, and its subscribers have received everything."""
         self._request_tasks: list[asyncio.Task[None]] = []
-        """The tasks of the running etcd requests: the listing, or the watch and its last check."""
+        """The tasks of this watch's running etcd requests.
+
+        They are either the listing, or the watch and its last check.
+        """
         self._adopt_reader(reader)
         watches.by_prefix.setdefault(prefix, set()).add(self)
         self._task = watches.loop.spawn(self._follow_state(unsent))
@@ -189,7 +206,10 @@ class StateWatch:
                         kept._adopt_reader(reader)  # noqa: SLF001 - of this class
 
     def _can_serve(self, other: StateWatch) -> bool:
-        """Return whether this watch sends all that another one's readers miss, and checks what they know."""
+        """Return whether this watch can serve the subscribers of another watch as well.
+
+        It must send all that they miss, and check what they know.
+        """
         if not all(each.readers and each._is_idle and each._state.is_verified for each in (self, other)):  # noqa: SLF001 - of this class
             return False
         own, theirs = self._state, other._state
@@ -258,7 +278,10 @@ class StateWatch:
         self._check_etcd = None
 
     async def _list_and_send_state(self, readers: Sequence[StateReader]) -> Listing:
-        """Send readers the whole state, and return it with hashes for its values."""
+        """Read the whole shared state from etcd, and send it to the given subscribers.
+
+        Return the listing, with hashes in place of its values.
+        """
         entries: list[KeyValue] = []
         revision, offset = 0, self._watches.get_revision_offset()
         async with aclosing(self._watches.etcd.iter_pages(self._prefix, page_bytes=MESSAGE_PART_BYTES)) as pages:
@@ -283,7 +306,7 @@ def _hash_values(entries: Iterable[Entry]) -> tuple[Entry, ...]:
 
 
 async def _send_with_backpressure(reader: StateReader, lines: Iterable[bytes]) -> None:
-    """Send each line when the member has read those before."""
+    """Send lines to a subscriber, waiting before each until its connection is writable."""
     for line in lines:
         await reader.connection.wait_until_writable()
         reader.send(line)
@@ -298,7 +321,10 @@ def _encode_lines(
     is_whole: bool,
     has_more: bool = False,
 ) -> Iterator[bytes]:
-    """Yield the encoded messages for entries, without the prefix that differs for each member."""
+    """Encode entries of a shared state as message lines, without the part with the request id.
+
+    That part differs for each member.
+    """
     parts = list(_split_into_parts(prefix, entries, offset))
     for part in parts:
         is_last = part is parts[-1] and not has_more
@@ -314,7 +340,7 @@ def _encode_lines(
 def _split_into_parts(
     prefix: str, entries: Iterable[KeyValue | Deleted], offset: int
 ) -> Iterator[list[StateEntryFields]]:
-    """Divide entries among messages."""
+    """Split entries of a shared state into lists of about `MESSAGE_PART_BYTES`, one for each message."""
     part: list[StateEntryFields] = []
     size = 0
     for entry in entries:

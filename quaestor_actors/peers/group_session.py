@@ -1,4 +1,7 @@
-"""The shell around `core.peers.session`: all groups in one etcd, and the members that joined here."""
+"""Runs the state machine `core.peers.session` for all groups in one etcd, and performs its effects.
+
+It serves the members that have joined on this host.
+"""
 
 from __future__ import annotations
 
@@ -74,10 +77,15 @@ if TYPE_CHECKING:
     from quaestor_actors.util.json_types import Json
 
 ERROR_REPORT_DELAY_S = 2.0
-"""The seconds for which etcd may fail before members are told. The daemon's own needs one to start."""
+"""The seconds for which etcd may fail before the group members are told.
+
+The daemon's own etcd needs one second to start.
+"""
 MIN_UPDATE_DELAY_S = 0.02
 UPDATE_DELAY_PER_MEMBER_S = 0.0005
-"""The delay in which updates about members are batched: its minimum, and the delay per group member.
+"""The delay, per member of a group, for which updates about its members are batched.
+
+The whole delay is at least `MIN_UPDATE_DELAY_S`.
 
 It is longer in a large group, because each member gets each update. So hundreds can join at once. A new leader is sent
 at once.
@@ -86,7 +94,10 @@ COPY_POLL_INTERVAL_S = 0.02
 """The seconds between two checks whether a new leader's copies of the shared states are up to date."""
 
 DAEMON_CAPABILITIES = ("messages", "states")
-"""The features of this daemon. The SDK checks them, as a daemon may keep running after an upgrade."""
+"""The features that this daemon announces to its clients.
+
+The SDK checks them, because a daemon may keep running after an upgrade.
+"""
 
 NO_LEADER = "no leader"
 
@@ -96,12 +107,12 @@ class LeaderTerm(NamedTuple):
 
     leader: str
     since: float | None
-    """The start of the term in seconds since the epoch; None: unknown."""
+    """The start of the term in seconds since the epoch, or None if it is unknown."""
     reason: str
 
 
 class _PendingGroupUpdate:
-    """The changes of a group that its members have yet to get."""
+    """The changes of a group's members and leader that have not been sent to its members yet."""
 
     def __init__(self) -> None:
         self.changed_peers: dict[str, PeerDocument] = {}
@@ -112,7 +123,10 @@ class _PendingGroupUpdate:
 
 
 class GroupSession:
-    """All groups in one etcd. All methods belong on the daemon's event loop."""
+    """The peers daemon's session with one etcd, which serves all groups in that etcd.
+
+    All methods belong on the daemon's event loop.
+    """
 
     def __init__(
         self,
@@ -154,15 +168,18 @@ class GroupSession:
         """The connections that know the current state of their group, and get the changes."""
         self._pending_updates: dict[str, _PendingGroupUpdate] = {}
         self._delayed_term_messages: dict[int, list[DaemonMessage]] = {}
-        """By connection: the messages about a term, delayed until the member's copies include a restore."""
+        """The leadership messages that wait for a member's shared states to be refreshed, by connection.
+
+        They are delayed until the member's copies include a restore.
+        """
         self.terms: dict[str, LeaderTerm] = {}
         self._is_closed = False
         self._timer: asyncio.TimerHandle | None = None
         self._error_report_timer: asyncio.TimerHandle | None = None
         self.etcd_error = ""
-        """The reason why etcd has not answered for some time; empty: it answers."""
+        """The reason why etcd has not answered for some time, or empty if it answers."""
         self.link: Link | None = None
-        """The link to the daemons of other hosts; None: there is none."""
+        """The link to the peers daemons of other hosts, or None if there is none."""
         self._log = logging.getLogger("peers")
         self._etcd = EtcdStore(
             store.spec,
@@ -184,7 +201,10 @@ class GroupSession:
         return self.rules.refresh_s if len(self.store.spec.endpoints) > 1 else self.rules.ttl_s / 2
 
     def update_store(self, store: ChosenStore) -> None:
-        """Use the current settings of this session's etcd. The lease and the terms continue."""
+        """Switch to changed connection settings for this session's etcd.
+
+        The lease and the terms continue.
+        """
         before, self.store = self.store, store
         if store.spec != before.spec:
             self._log.info("the cluster has changed its settings for etcd, which is at %s", store.name)
@@ -280,7 +300,10 @@ class GroupSession:
 
     @property
     def states(self) -> SharedStates:
-        """The shared states, which are created on first use because most groups have none."""
+        """The manager of the groups' shared states.
+
+        It is created on first use, because most groups have none.
+        """
         if self._states is None:
             from quaestor_actors.peers.states import SharedStates  # noqa: PLC0415
 
@@ -290,13 +313,13 @@ class GroupSession:
         return self._states
 
     def count_state_changes(self, group: str) -> int:
-        """Return how often members here have changed the shared states of a group."""
+        """Return how often the members on this host have changed the shared states of a group."""
         return 0 if self._states is None else self._states.changes_by_group[group]
 
     def write_value(
         self, connection: ControlConnection, request: Json, key: str, *, value: str | None, token: int
     ) -> None:
-        """Write a value of the group, or delete it, on the condition that a term lasts.
+        """Write or delete a group's value in etcd, on the condition that the writer's term still lasts.
 
         Args:
             connection: that of a member.
@@ -309,17 +332,17 @@ class GroupSession:
         self._loop.spawn(self._send_answer(connection, request, answer))
 
     def read_value(self, connection: ControlConnection, request: Json, key: str) -> None:
-        """Read a value of the group."""
+        """Read one of a group's values from etcd, and send it to the member that has asked."""
         answer = self._fetch_value(self.state.local_members[connection.number], request, key)
         self._loop.spawn(self._send_answer(connection, request, answer))
 
     def write_state(self, connection: ControlConnection, request: Json, fields: SetFields) -> None:
-        """Change a key of a shared state."""
+        """Change keys of a shared state for a member, and send it the outcome."""
         answer = self.states.write(connection, self.state.local_members[connection.number], fields)
         self._loop.spawn(self._send_answer(connection, request, _build_write_outcome(answer, request)))
 
     def read_state(self, connection: ControlConnection, request: Json, fields: GetFields) -> None:
-        """Read a key of a shared state."""
+        """Read a key of a shared state, and send its value to the member that has asked."""
         answer = self.states.read(self.state.local_members[connection.number].group, fields["state"], fields["key"])
         self._loop.spawn(self._send_answer(connection, request, _build_value_message(answer, request)))
 
@@ -418,7 +441,10 @@ class GroupSession:
                     connection.send({"failed": {"id": request, "kind": effect.kind, "reason": effect.reason}})
 
     def _send_term(self, connection: ControlConnection, message: DaemonMessage, *, has_term: bool) -> None:
-        """Send messages about terms in order. A leader with an outdated copy would overwrite restored values."""
+        """Send a member a message about its leadership, delayed while its shared states are outdated.
+
+        The messages stay in order. A leader with an outdated copy would overwrite restored values.
+        """
         if connection.number in self._delayed_term_messages:
             self._delayed_term_messages[connection.number].append(message)
         elif has_term and self._has_outdated_copy(connection):
@@ -486,14 +512,20 @@ class GroupSession:
     # Errors of etcd
 
     def _release_leaving_members(self) -> None:
-        """Let members leave that have stopped to lead. Their keys are deleted as soon as etcd answers again."""
+        """While etcd fails, let the members that want to leave and no longer lead disconnect at once.
+
+        Their keys are deleted as soon as etcd answers again.
+        """
         for number, local in self.state.local_members.items():
             if local.end_reason and (connection := self._connections.get(number)) is not None:
                 connection.send({"left": {}})
                 connection.close()
 
     def _check_etcd_error(self) -> None:
-        """Report a lasting error of etcd, and its end. A single failure is retried within milliseconds."""
+        """Schedule a report to the members if etcd keeps failing, and tell them when it recovers.
+
+        A single failure is retried within milliseconds.
+        """
         if not self.state.last_error and self.etcd_error:
             self._report_etcd_error("")
         if self.state.last_error and self._error_report_timer is None:
@@ -570,7 +602,10 @@ class GroupSession:
 
 
 def build_leader_document(group: GroupState, offset: int) -> LeaderDocument | None:
-    """Return the identifier and token of a group's leader; None without one, or during a restore."""
+    """Return the identifier and fencing token of a group's leader, or None if it has no leader.
+
+    The result is also None while the group is being restored.
+    """
     if group.leader is None or group.is_being_restored:
         return None
     return {"identifier": group.leader.value, "token": group.token + offset}

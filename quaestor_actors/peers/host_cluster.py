@@ -1,4 +1,4 @@
-"""An etcd that this host keeps together with others: the daemon's side."""
+"""The peers daemon's management of an etcd that this host runs together with other hosts."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ RESPONSE_TIMEOUT_S = 0.5
 CONNECT_TIMEOUT_S = 1.0
 STARTING_REASON = "etcd starts on this host"
 START_GRACE_S = 8.0
-"""The seconds that etcd may take to start. After them, a missing answer has another reason."""
+"""The seconds that etcd may take to start before its silence is blamed on something else."""
 
 
 class MultiHostEtcd:
@@ -52,11 +52,11 @@ class MultiHostEtcd:
         """
         self.own_address = own_address
         self.hosts: frozenset[str] = frozenset()
-        """The addresses of all hosts, as the service that has joined last names them."""
+        """The addresses of all hosts of the etcd, as given by the service that has joined last."""
         self._started_at = time.monotonic()
-        """The latest time at which etcd may have begun to start; `-inf`: it has served since."""
+        """The latest time at which etcd may have begun to start, or `-inf` if it has served since."""
         self._connectivity_error = ""
-        """The reason why the etcds do not reach each other; empty: they do, or this is unknown."""
+        """The reason why the hosts' etcds cannot reach each other, or empty if none is known."""
         self._majority_error = ""
         """The reason why etcd has no majority, according to the reports of the other hosts."""
         self._name = f"etcd-{own_address[1]}"
@@ -73,7 +73,7 @@ class MultiHostEtcd:
 
     @property
     def outage_reason(self) -> str:
-        """The reason why etcd does not answer; empty: the reason is unknown."""
+        """The reason why etcd does not answer, or empty if the reason is unknown."""
         now = time.monotonic()
         if found := self._files.wait_reason or self.etcd.recent_error:
             self._started_at = now
@@ -85,7 +85,10 @@ class MultiHostEtcd:
         )
 
     def start(self, hosts: EtcdHostAddresses, link: Link) -> str:
-        """Start etcd, unless it runs; return the reason, with the remedy, if this machine has none."""
+        """Start this host's etcd unless it runs, and return an error message if none is installed.
+
+        The message includes the remedy.
+        """
         self.hosts = hosts.names
         kept, others = build_local_etcd(self._name, self._host.address, self.hosts), LinkedHosts(link, self._host)
         if (members := self.etcd.maintenance.members) is None:
@@ -108,7 +111,7 @@ class MultiHostEtcd:
         self._majority_error = reason
 
     async def handle_hello(self, _question: EmptyFields) -> Mapping[str, object]:
-        """Return this host's report: its data on disk, its hosts, and the members of its etcd."""
+        """Answer another host's hello with this host's data state, list of hosts and etcd members."""
         try:
             members = frozenset(each.member_id for each in await self._store.list_members())
         except StoreError:
@@ -132,7 +135,10 @@ class MultiHostEtcd:
         return {"cluster": found.initial_cluster, "member": found.member_id}
 
     async def handle_defragment(self, question: DefragmentQuestion) -> DefragmentAnswer:
-        """Defragment etcd's file if it needs that. The leader asks one host after the other."""
+        """Defragment this host's etcd database if needed, at the request of etcd's leader.
+
+        The leader asks one host after the other.
+        """
         try:
             return {"has_room": await defragment(self.etcd.store, UPKEEP_RULES, is_quiet=question["is_quiet"])}
         except StoreError as error:

@@ -39,19 +39,19 @@ class HostEtcdPlan(NamedTuple):
     """The name of the etcd, which is the prefix of its files."""
     host: str
     port: int
-    """The address of this host's daemon."""
+    """The port of this host's peers daemon, which listens at `host`."""
     hosts: tuple[str, ...]
     """The addresses of all hosts' daemons."""
     cookie_file: str
 
     @property
     def address(self) -> str:
-        """The address of this host's daemon, in the form that `hosts` has."""
+        """The address of this host's peers daemon, as `host:port`."""
         return join_address(self.host, self.port)
 
 
 def main(parent: int, program: str, plan: HostEtcdPlan) -> None:
-    """Find the others, and replace this process by etcd."""
+    """Find the other hosts of the etcd, and replace this process with etcd."""
     wait_for_adoption(parent)
     prepare_etcd_process(parent, plan.name)
     # The wait reason and the daemon's log say the same, and only once.

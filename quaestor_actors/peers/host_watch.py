@@ -1,4 +1,4 @@
-"""Polls the other hosts that keep an etcd together with this one, to show people which are reachable."""
+"""Polls the other hosts of a multi-host etcd, so that status views can show which are reachable."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class EtcdHostMonitor:
         self._next_poll_at = 0.0
 
     def poll_hosts(self) -> None:
-        """Ask all hosts, if it is time. The daemon calls this every second."""
+        """Poll all other hosts if the interval has passed. The daemon calls this every second."""
         if (now := time.monotonic()) < self._next_poll_at:
             return
         self._next_poll_at = now + POLL_INTERVAL_S
@@ -69,7 +69,10 @@ class EtcdHostMonitor:
             self._records.append([_build_host_event(address, is_lost=after.state is EtcdHostState.LOST)])
 
     def describe_hosts(self, store: ChosenStore, *, is_serving: bool) -> list[EtcdHostSnapshot]:
-        """Return the hosts that keep an etcd together as plain data, this one first; none: it is another etcd."""
+        """Return the address and state of each host of a multi-host etcd, with this host first.
+
+        The list is empty for any other kind of etcd.
+        """
         if store.hosts is None:
             return []
         own = EtcdHostState.SERVES if is_serving else EtcdHostState.WAITS
@@ -80,7 +83,10 @@ class EtcdHostMonitor:
         return hosts
 
     def explain_missing_majority(self, store: ChosenStore) -> str:
-        """Return why the hosts that keep an etcd have no majority; empty: they may have one, or it is another etcd."""
+        """Return a message that says why the hosts of a multi-host etcd have no majority.
+
+        The message is empty if they may have a majority, or if the etcd is of another kind.
+        """
         lost = [each for each in store.other_host_addresses if self._get_host_state(each).state is EtcdHostState.LOST]
         return describe_missing_majority(len(store.other_host_addresses) + 1, lost)
 

@@ -1,4 +1,6 @@
-"""The parent of the daemon. It has imported everything, so it starts the next daemon within milliseconds after a kill.
+"""The parent process of the peers daemon, which restarts the daemon when it is killed.
+
+The parent has imported everything, so it starts the next daemon within milliseconds.
 
 It also keeps the control socket open meanwhile, and the daemon's etcd running. So leaders keep leading, even on a busy
 machine.
@@ -23,13 +25,19 @@ from quaestor_actors.peers.etcd_process import STANDALONE_ETCD_NAME, fork_etcd
 from quaestor_actors.util.backoff import grow_delay
 
 FIRST_RESTART_DELAY_S = 0.02
-"""The delay before a restart. It doubles, up to the maximum, after runs shorter than `STABLE_RUN_S`."""
+"""The initial delay in seconds before the peers daemon is restarted.
+
+It doubles, up to the maximum, after runs shorter than `STABLE_RUN_S`.
+"""
 MAX_RESTART_DELAY_S = 2.0
 STABLE_RUN_S = 2.0
 
 
 def start_etcd() -> int | None:
-    """Start etcd, and return its pid; None: it cannot start. The daemon then tries again, and tells its members why."""
+    """Start etcd and return its pid, or None if it cannot start.
+
+    After a failure the daemon tries again, and tells its members the reason.
+    """
     try:
         program = choose_etcd(Path(STANDALONE_ETCD_NAME), search_path=os.environ.get("PATH", os.defpath))
     except (NoEtcdError, OSError):
@@ -43,7 +51,7 @@ def supervise_daemon(
     control_socket: socket.socket,
     etcd: int | None,
 ) -> int:
-    """Run the daemon until it is not needed any more, and return the exit code.
+    """Run the peers daemon, restart it after each failure, and return the final exit code.
 
     Args:
         run: runs the daemon with its control socket and the pid of its etcd, and returns the exit code. 0: it is not

@@ -1,4 +1,4 @@
-"""Records the etcds that this host keeps only for members on other hosts, for the next daemon.
+"""Saves the list of etcds that this host runs only for members on other hosts.
 
 The next daemon has to keep them running. Members on this host need no such record, because they join the next daemon
 themselves.
@@ -24,10 +24,10 @@ KEPT_ETCDS_FILE_NAME = "kept.json"
 
 
 class KeptEtcdsFile:
-    """The file in the working directory that lists the etcds which are kept for other hosts."""
+    """The file that lists the etcds which this host runs only for members on other hosts."""
 
     def __init__(self) -> None:
-        """Read the file that the previous daemon has left."""
+        """Read the list of etcds that the previous peers daemon has saved."""
         self._log = logging.getLogger("daemon")
         try:
             saved_joins: list[JsonObject] = json.loads(Path(KEPT_ETCDS_FILE_NAME).read_text(encoding="utf-8"))
@@ -35,7 +35,7 @@ class KeptEtcdsFile:
             saved_joins = []
         self._saved_joins: Sequence[Mapping[str, object]] = saved_joins
         self.previous_stores = tuple(self._parse_stores(saved_joins))
-        """The etcds that the previous daemon has kept for other hosts."""
+        """The etcds that the previous peers daemon ran for members on other hosts."""
 
     def save_stores(self, stores: Iterable[ChosenStore]) -> None:
         """Write the current etcds to the file, if they have changed."""
@@ -57,7 +57,7 @@ class KeptEtcdsFile:
 
 
 def _build_join_fields(store: ChosenStore) -> JoinFields:
-    """Return the fields of a `join` that leads to an etcd."""
+    """Return the fields of a `join` request that would select the given etcd."""
     hosts: JoinHostsFields = {"addresses": sorted({store.address, *store.other_host_addresses}), "this": store.address}
     return {
         "group": KEPT_ETCDS_FILE_NAME,

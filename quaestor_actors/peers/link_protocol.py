@@ -11,10 +11,10 @@ from quaestor_actors.util.json_types import JsonObject
 
 
 class PeerEnvelope(TellFields):
-    """A message between members while the daemons carry it."""
+    """A message between two group members, with the fields that the peers daemons need to route it."""
 
     key: str | None
-    """The key of a question; None: the message needs no answer."""
+    """The key that identifies a request across retries, or None if the message needs no answer."""
     timeout_s: float
     until: float
     is_repeat: bool
@@ -23,7 +23,7 @@ class PeerEnvelope(TellFields):
 
 
 class DeliverQuestion(PeerEnvelope):
-    """A message whose receiver has been selected."""
+    """A request to deliver a message to one specific group member."""
 
     receiver: str
     process: list[str | int]
@@ -39,7 +39,10 @@ class AdmitQuestion(TypedDict):
 
 
 class AdmitAnswer(TypedDict, total=False):
-    """The new membership as `cluster` and `member`, or else the `reason` for the refusal."""
+    """The response to a host's request to become a member of etcd.
+
+    It has the new membership as `cluster` and `member`, or else the `reason` for the refusal.
+    """
 
     cluster: str
     member: str
@@ -47,13 +50,13 @@ class AdmitAnswer(TypedDict, total=False):
 
 
 class DefragmentQuestion(TypedDict):
-    """The request to defragment etcd's file if it needs that."""
+    """The request to another host to defragment its etcd database if needed."""
 
     is_quiet: bool
 
 
 class DefragmentAnswer(TypedDict, total=False):
-    """The outcome of a defragmentation; empty: it has failed."""
+    """The result of defragmenting another host's etcd database. It is empty after a failure."""
 
     has_room: bool
 
@@ -63,7 +66,10 @@ QuestionName: TypeAlias = Literal["Deliver", "Hello", "Admit", "Defragment"]
 
 
 class LinkHandlers(TypedDict, total=False):
-    """The function that answers each question. Each also gets `until`: the asker's deadline, by this host's clock."""
+    """The handler for each kind of request from the peers daemon of another host.
+
+    Each handler also gets `until`, which is the sender's deadline by this host's clock.
+    """
 
     Deliver: DeliverHandler
     Hello: Callable[[EmptyFields], Awaitable[Mapping[str, object]]]
@@ -72,13 +78,13 @@ class LinkHandlers(TypedDict, total=False):
 
 
 class GreetingFrame(TypedDict):
-    """The first message on a stream, from the host that answers."""
+    """The first message on a stream between two hosts, in which the server sends its clock."""
 
     clock: float
 
 
 class QuestionFrame(TypedDict):
-    """A question on a stream."""
+    """A numbered request on the stream between the peers daemons of two hosts."""
 
     number: int
     name: QuestionName
@@ -87,7 +93,7 @@ class QuestionFrame(TypedDict):
 
 
 class AnswerFrame(TypedDict):
-    """An answer on a stream, with the number of its question."""
+    """A response on the stream between two hosts, with the number of its request."""
 
     number: int
     answer: JsonObject

@@ -1,4 +1,4 @@
-"""The other hosts that keep the etcd of groups together with this one: their peers daemons answer for them."""
+"""Sends requests to the other hosts of a multi-host etcd, through their peers daemons."""
 
 from __future__ import annotations
 
@@ -20,17 +20,23 @@ if TYPE_CHECKING:
 
 RESPONSE_TIMEOUT_S = 1.0
 ADMISSION_TIMEOUT_S = 12.0
-"""The timeout of an admission. etcd may need some seconds before it changes its members."""
+"""The seconds to wait for another host to add this one as an etcd member.
+
+etcd may need some seconds before it changes its members.
+"""
 DEFRAGMENT_TIMEOUT_S = 300.0
 
 
 def locate_etcd_files(name: str) -> EtcdFiles:
-    """Return the files of an etcd that several hosts keep, in the daemon's directory."""
+    """Return the paths of a multi-host etcd's files in the peers daemon's directory."""
     return EtcdFiles(Path(name), data=Path(name, "data"), etcd=Path(name, "data", "etcd"))
 
 
 def build_local_etcd(name: str, address: str, addresses: Iterable[str]) -> LocalEtcd:
-    """Return the member on this host, by the name of its files and the addresses of this daemon and of all."""
+    """Return the settings of this host's member of a multi-host etcd.
+
+    They follow from the name of its files, the address of this daemon, and the addresses of all daemons.
+    """
     return LocalEtcd(
         this_host=build_etcd_host(address),
         hosts=tuple(map(build_etcd_host, sorted(addresses))),
@@ -40,7 +46,7 @@ def build_local_etcd(name: str, address: str, addresses: Iterable[str]) -> Local
 
 
 class LinkedHosts:
-    """Implements `OtherHosts` for groups."""
+    """Reaches the other hosts of an etcd through their peers daemons. Implements `OtherHosts`."""
 
     def __init__(self, link: Link, this: EtcdHost) -> None:
         """Store the link to the other daemons, and this host."""
@@ -71,7 +77,10 @@ class LinkedHosts:
         return NewMembership(answer["cluster"], answer["member"])
 
     async def defragment(self, host: EtcdHost, *, is_quiet: bool) -> bool | None:
-        """Have a host defragment if needed; return whether it then has free space, or None if unknown."""
+        """Ask a host to defragment its etcd if needed, and return whether it then has free space.
+
+        Return None if that is unknown.
+        """
         try:
             answer = await self._link.ask(
                 host.address, "Defragment", {"is_quiet": is_quiet}, timeout_s=DEFRAGMENT_TIMEOUT_S
@@ -81,5 +90,8 @@ class LinkedHosts:
         return answer.get("has_room")
 
     async def announce_hosts(self, own: ListedMember, members: Sequence[ListedMember]) -> Collection[str]:  # noqa: ARG002 - as in `OtherHosts`
-        """Return no members: each report has the hosts that its daemon names now."""
+        """Announce nothing, and return an empty collection.
+
+        Each host's report already has the hosts that its daemon names now.
+        """
         return ()

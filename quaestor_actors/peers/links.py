@@ -1,7 +1,7 @@
 """Connections between the peers daemons of several hosts. Only daemons with the same cookie can talk to each other.
 
-gRPC carries them, with TLS in both directions. Two hosts keep one stream for the questions of each: a call for every
-question would take twice the time.
+They use gRPC, with TLS in both directions. Two hosts keep one stream for the requests of each: a call for every
+request would take twice the time.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 SERVICE = "quaestor.Peers"
 METHOD = "Talk"
 ANSWER_GRACE_S = 0.5
-"""The extra seconds to wait after a question's timeout, so that the other host can report why it failed."""
+"""The extra seconds to wait after a request's timeout, so that the other host can report why it failed."""
 MAX_STREAM_MESSAGE_BYTES = 8_000_000
 """The maximum size of one message on a stream."""
 _SHARED_OPTIONS = (
@@ -78,9 +78,9 @@ class LinkSettings(NamedTuple):
 
     host: str
     port: int
-    """The port to listen on; 0: any free port."""
+    """The port to listen on, or 0 for any free port."""
     cookie_file: str
-    """The path of the cookie, or of the identity that a launcher has given to this user instead."""
+    """The path of the cookie file, or of the TLS identity that a launcher gave this user instead."""
 
 
 class Link:
@@ -95,7 +95,7 @@ class Link:
         """
         self.settings = settings
         self.address = ""
-        """The address at which other hosts reach this one; empty: the link is not open."""
+        """The address at which other hosts reach this one. It is empty until the link is open."""
         self._handlers = handlers
         self._server: grpc.aio.Server | None = None
         self._credentials: grpc.ChannelCredentials | None = None
@@ -137,7 +137,10 @@ class Link:
         return make_identity_in_subprocess(self.settings.cookie_file, [self.settings.host])
 
     def set_client_identity(self, identity: CookieIdentity) -> None:
-        """Set the client certificate for questions to other hosts. A process that only asks needs no more."""
+        """Set the client certificate for requests to other hosts.
+
+        A process that only sends requests needs no other setup.
+        """
         self._credentials = grpc.ssl_channel_credentials(
             identity.authority.encode(), identity.key.encode(), identity.certificate.encode()
         )
@@ -180,7 +183,7 @@ class Link:
     async def ask(
         self, address: str, name: QuestionName, message: Mapping[str, object], *, timeout_s: float
     ) -> Mapping[str, object]:
-        """Ask the daemon of another host.
+        """Send a request to the peers daemon of another host, and return its response.
 
         Raises:
             ForeignCookieError: it has another cookie.
@@ -202,7 +205,7 @@ class Link:
             raise
 
     async def _serve_stream(self, questions: AsyncIterator[bytes], context: Any) -> None:
-        """Answer another host, as long as its stream lasts."""
+        """Handle the requests of another host until its stream closes."""
         writer = StreamMessageWriter(context.write)
         writer.send({"clock": read_boot_clock()})
         answer_tasks: set[asyncio.Task[None]] = set()
@@ -217,7 +220,7 @@ class Link:
 
     async def _answer_question(self, writer: StreamMessageWriter, question: QuestionFrame) -> None:
         try:
-            # The name says which fields the parsed question has.
+            # The name says which fields the parsed request has.
             handler = cast("Callable[[Mapping[str, object]], Awaitable[JsonObject]]", self._handlers[question["name"]])
             answer = await handler({**question["message"], "until": question["until"]})
         except Exception as error:  # noqa: BLE001 - it is logged, and the other host gets it

@@ -1,6 +1,6 @@
-"""Carries messages between the members of groups, on this host and between hosts.
+"""Routes messages between the members of groups, on this host and between hosts.
 
-Each question has a key. If its connection breaks, it is sent again with the same key, and the member that has it
+Each request has a key. If its connection breaks, it is sent again with the same key, and the member that has it
 already does not handle it twice (`cluster.inbox`). A message waits only for its own receiver.
 """
 
@@ -34,15 +34,18 @@ if TYPE_CHECKING:
 
 FIRST_RETRY_DELAY_S = 0.01
 MAX_RETRY_DELAY_S = 0.2
-"""The first and the longest delay before a message is sent again."""
+"""The longest delay in seconds before a message is sent again."""
 ONE_WAY_TIMEOUT_S = 10.0
 """The seconds allowed for delivering a message that needs no answer."""
 ANSWER_CHECK_INTERVAL_S = 1.0
 """The longest time between two checks of a member that has not answered yet."""
 MAX_UNREAD_BYTES = 8_000_000
-"""The number of unread bytes above which a member gets no further message."""
+"""The number of unread bytes on a member's connection above which it gets no further message."""
 MAX_IN_FLIGHT_BYTES = 64_000_000
-"""The limit for all messages in flight from local members. They wait in memory while a receiver hangs."""
+"""The maximum total size of the messages in flight from local members.
+
+They wait in memory while a receiver hangs.
+"""
 
 _AnswerKey = tuple[int, str]
 
@@ -53,7 +56,7 @@ class MessageRouter:
     def __init__(
         self, sessions: Iterable[GroupSession], connections: Mapping[int, ControlConnection], loop: TaskSpawner
     ) -> None:
-        """Take the sessions of the daemon, its connections, and its event loop."""
+        """Store the daemon's sessions, connections and event loop."""
         self.delivered_by_group: Counter[str] = Counter()
         """The number of messages from local members that arrived, and were answered if needed, by group."""
         self.failed_by_group: Counter[str] = Counter()
@@ -63,12 +66,12 @@ class MessageRouter:
         self._loop = loop
         self._in_flight_bytes = 0
         self._pending_answers: dict[_AnswerKey, asyncio.Future[MemberAnswer]] = {}
-        """The answers that local members still owe, by connection number and question key."""
+        """The futures of the answers awaited from local members, by connection number and request key."""
 
     # From members here
 
     def send_question(self, session: GroupSession, connection: ControlConnection, fields: AskFields) -> None:
-        """Carry a question to a member, and its answer back."""
+        """Forward a local member's request to its receiver, and send the answer back."""
         # The member may have left before the task begins.
         self._loop.spawn(
             self._ask_and_reply(session, connection, session.state.local_members[connection.number], fields)
@@ -77,7 +80,7 @@ class MessageRouter:
     async def _ask_and_reply(
         self, session: GroupSession, connection: ControlConnection, local: LocalMember, fields: AskFields
     ) -> None:
-        # A question older than this connection may have been sent already, by this daemon or the previous one.
+        # A request older than this connection may have been sent already, by this daemon or the previous one.
         is_repeat = fields["until"] - fields["timeout_s"] < connection.opened_at
         answer = await self._send_and_count(
             session, {**fields, "is_repeat": is_repeat, "group": local.group, "sender": local.peer.identifier}
@@ -88,7 +91,7 @@ class MessageRouter:
             connection.send({"answered": {**answer, "id": fields["id"]}})
 
     def send_one_way(self, session: GroupSession, connection: ControlConnection, fields: TellFields) -> None:
-        """Carry a message that needs no answer, to one member or to all others."""
+        """Forward a message that needs no answer to one member, or to all other members of the group."""
         local = session.state.local_members[connection.number]
         members = session.state.groups.get(local.group, GroupState()).members
         others = [name for name in members if name != local.peer.identifier]
@@ -110,7 +113,7 @@ class MessageRouter:
         await self._send_and_count(session, envelope)
 
     async def _send_and_count(self, session: GroupSession, envelope: PeerEnvelope) -> MemberAnswer:
-        """Carry a message, and return its answer, or the kind of failure and the reason."""
+        """Send a message, count it as delivered or failed, and return the answer or the failure."""
         size = len(envelope.get("body") or envelope.get("bytes") or "")
         if self._in_flight_bytes + size > MAX_IN_FLIGHT_BYTES:
             reason = (
@@ -165,7 +168,7 @@ class MessageRouter:
     # To members here
 
     async def deliver(self, envelope: DeliverQuestion) -> MemberAnswer:
-        """Give a message to a member here, and return its answer."""
+        """Deliver a message to a member on this host, and return the member's answer."""
         connection, name = self._find_receiver_connection(envelope), envelope["receiver"]
         if connection is None:
             return {"kind": RECEIVER_ABSENT, "reason": f"{name} is not connected to the peers daemon of its host"}
@@ -189,7 +192,7 @@ class MessageRouter:
         self._pending_answers[answer_key].add_done_callback(lambda _: timer.cancel())
 
     def _check_pending_answer(self, answer_key: _AnswerKey, envelope: DeliverQuestion) -> None:
-        """Fail a pending answer if its deadline has passed, or if its member hangs and another one leads."""
+        """Fail a pending request if it has timed out, or if it went to a hung leader that was replaced."""
         name = envelope["receiver"]
         if answer_key not in self._pending_answers:
             # The answer has come in this very moment.
@@ -221,7 +224,7 @@ class MessageRouter:
         self._resolve_answer((connection.number, key), answer)
 
     def on_connection_lost(self, connection: ControlConnection) -> None:
-        """Fail all answers that a closed connection still owes."""
+        """Fail all requests that still wait for an answer on a connection that has closed."""
         for answer_key in [answer_key for answer_key in self._pending_answers if answer_key[0] == connection.number]:
             self._resolve_answer(
                 answer_key, {"kind": CONNECTION_CUT, "reason": "the connection of the member has ended"}
@@ -232,7 +235,7 @@ class MessageRouter:
         return next((each for each in connections if each is not None), None)
 
     def _list_connection_numbers(self, envelope: DeliverQuestion) -> list[int]:
-        """Return the numbers of the current and previous connections over which the receiver has joined here."""
+        """Return the numbers of the local connections, open or closed, over which the receiver has joined."""
         name = envelope["group"], envelope["receiver"]
         return [
             number
@@ -244,7 +247,7 @@ class MessageRouter:
 
 
 def _build_delivery(envelope: PeerEnvelope, *, to_leader: bool) -> MessageFields:
-    """Return the fields that the receiver gets."""
+    """Return the fields of a message as they are delivered to the receiving member."""
     message: MessageFields = {
         "key": envelope["key"],
         "sender": envelope["sender"],

@@ -1,4 +1,4 @@
-"""The other hosts of a group: the links to their peers daemons, and the etcds that are kept together with them."""
+"""Manages the links to the peers daemons of other hosts, and the multi-host etcds shared with them."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ CHECK_INTERVAL_S = 1.0
 
 
 class NeighbourHosts:
-    """Opens links, and starts the etcds of hosts, when a member needs them."""
+    """Opens links to other hosts and starts multi-host etcds when a group member needs them."""
 
     def __init__(self, sessions: Iterable[GroupSession], deliver: DeliverHandler, loop: TaskSpawner) -> None:
         """Start without any link or etcd.
@@ -38,7 +38,7 @@ class NeighbourHosts:
         self._clusters: dict[Address, MultiHostEtcd] = {}
 
     async def open_link(self, store: ChosenStore, host: str) -> Link | None:
-        """Open and return a group's link to other hosts, and start its etcd if the hosts keep that together.
+        """Open and return a group's link to other hosts, and start the group's multi-host etcd if it has one.
 
         Args:
             store: the etcd of the group.
@@ -72,7 +72,10 @@ class NeighbourHosts:
         return link
 
     def get_etcd_error(self, store: ChosenStore) -> str:
-        """Return why the etcd that this host keeps with others is down; empty: it runs, or is not kept here."""
+        """Return why this host's member of a multi-host etcd is down.
+
+        The result is empty if the etcd runs, or if this host does not run it.
+        """
         cluster = None if store.this is None else self._clusters.get(store.this)
         return "" if cluster is None else cluster.outage_reason
 

@@ -1,4 +1,6 @@
-"""An etcd that the peers daemon keeps for groups whose members name none: for this machine alone, or with other hosts.
+"""Runs the etcd that the peers daemon provides for groups that configure none.
+
+The etcd serves this machine alone, or is shared with other hosts.
 
 It listens on a Unix socket in the daemon's directory, which only this user can open, and its data survives a reboot.
 """
@@ -28,12 +30,18 @@ from quaestor_actors.util import system_calls
 from quaestor_actors.util.backoff import grow_delay
 
 OWN_ETCD_SPEC = StoreSpec(endpoints=((f"{UNIX_SCHEME}localhost:1", 0),))
-"""The way to reach etcd: a socket in the daemon's working directory. etcd wants a name and a number."""
+"""The connection settings of the daemon's etcd, which listens on a Unix socket.
+
+The socket is in the daemon's working directory. etcd requires a name and a number.
+"""
 
 UPKEEP_RULES = UpkeepRules(is_attended=True)
 
 FIRST_RESTART_DELAY_S = 0.1
-"""The first delay before a restart. It doubles each time etcd exits early, up to `MAX_RESTART_DELAY_S`."""
+"""The initial delay in seconds before etcd is restarted.
+
+It doubles each time etcd exits early, up to `MAX_RESTART_DELAY_S`.
+"""
 MAX_RESTART_DELAY_S = 5.0
 STABLE_AFTER_S = 2.0
 """The seconds that etcd must run for its start to count as successful."""
@@ -47,7 +55,10 @@ ERROR_LEVELS = frozenset({"error", "dpanic", "panic", "fatal"})
 
 
 class OwnEtcd:
-    """Keeps one etcd running in the working directory. All methods belong on the daemon's event loop."""
+    """Keeps one etcd process running in the daemon's working directory.
+
+    Call all methods on the daemon's event loop.
+    """
 
     def __init__(self, pid: int | None, plan: EtcdPlan = STANDALONE_PLAN, spec: StoreSpec = OWN_ETCD_SPEC) -> None:
         """Adopt an etcd that was started already.
@@ -64,7 +75,10 @@ class OwnEtcd:
         self._maintenance_task: asyncio.Task[None] | None = None
         self._pid = pid
         self._pidfd: int | None = None
-        """The pidfd for signals. If the daemon's parent reaps etcd, the pid is free before the daemon knows."""
+        """The pidfd through which signals are sent to etcd.
+
+        If the daemon's parent reaps etcd, the pid is free before the daemon knows.
+        """
         self._restart_timer: asyncio.TimerHandle | None = None
         self._is_stopping = False
         self._restart_delay_s = FIRST_RESTART_DELAY_S
@@ -75,7 +89,10 @@ class OwnEtcd:
 
     @property
     def recent_error(self) -> str:
-        """The reason why etcd is down, or was until a moment ago; empty: it runs, or the reason is unknown."""
+        """The reason why etcd is down, or was down until a moment ago.
+
+        It is empty if etcd runs, or if the reason is unknown.
+        """
         return self._last_error if time.monotonic() < self._ended_at + ERROR_RETENTION_S else ""
 
     @property
@@ -83,12 +100,15 @@ class OwnEtcd:
         return Path(f"{self.plan.name}.log")
 
     def watch_adopted_process(self) -> None:
-        """Watch the etcd that was started already."""
+        """Watch for the exit of the etcd process that was already running."""
         if self._pid is not None:
             self._watch_process(self._pid)
 
     def start(self) -> str:
-        """Start etcd, unless it runs or is about to; return the reason, with the remedy, if no etcd may run."""
+        """Start etcd unless it is running or about to restart, and return an error message or "".
+
+        If no etcd may run, the message has the reason and the remedy.
+        """
         if self._pid is not None or self._restart_timer is not None:
             return ""
         try:
@@ -179,7 +199,7 @@ class OwnEtcd:
 
 
 def _read_last_error(log: Path) -> str:
-    """Return the last error in etcd's log, as the end of a sentence."""
+    """Return the last error in etcd's log, formatted as a suffix for an error message."""
     with contextlib.suppress(OSError):
         for line in reversed(log.read_text(encoding="utf-8", errors="replace").splitlines()):
             # Stack traces may follow it, and others write lines, too.

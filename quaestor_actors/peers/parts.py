@@ -20,7 +20,10 @@ if TYPE_CHECKING:
 
 
 class LazyComponents:
-    """Imports each component when it is needed, which saves a fifth of the daemon's start time."""
+    """Imports and creates each component of the peers daemon on first use.
+
+    That saves a fifth of the daemon's start time.
+    """
 
     def __init__(
         self,
@@ -79,13 +82,13 @@ class LazyComponents:
         )
 
     def get_etcd_error(self, store: ChosenStore) -> str:
-        """Return why the etcd that this host keeps with others does not answer; empty: the reason is unknown."""
+        """Return why a multi-host etcd does not answer, or an empty string if the reason is unknown."""
         if self._neighbours is None or self._host_watch is None:
             return ""
         return self._neighbours.get_etcd_error(store) or self._host_watch.explain_missing_majority(store)
 
     def describe_hosts(self, store: ChosenStore, *, is_serving: bool) -> list[EtcdHostSnapshot]:
-        """Return the hosts that keep an etcd together, see `EtcdHostMonitor.describe_hosts`."""
+        """Return the state of each host of a multi-host etcd. See `EtcdHostMonitor.describe_hosts`."""
         return [] if self._host_watch is None else self._host_watch.describe_hosts(store, is_serving=is_serving)
 
     async def close(self) -> None:

@@ -1,4 +1,7 @@
-"""The events of groups on disk. From them, the next daemon also knows since when and why a leader leads."""
+"""The on-disk event log of groups.
+
+The next peers daemon also reads from it since when and why a member is the leader.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,7 @@ class GroupEventLog:
         self._pending_batches.put(events)
 
     def close(self) -> None:
-        """Wait until all events are written, but not for a disk that hangs."""
+        """Wait until all events are written, with a timeout in case the disk hangs."""
         self._pending_batches.put(None)
         self._thread.join(CLOSE_TIMEOUT_S)
 

@@ -1,4 +1,7 @@
-"""Hands each message of a service or a command to the session of its group: docs/peers-protocol.md."""
+"""Dispatches each message from a service or a command to the session of its group.
+
+The messages are described in docs/peers-protocol.md.
+"""
 
 from __future__ import annotations
 
@@ -54,14 +57,17 @@ if TYPE_CHECKING:
     from quaestor_actors.util.json_types import JsonObject
 
 _NON_FATAL_MESSAGES = frozenset({"change", "hand_over", "write", "read", "ask", "tell", "follow", "set", "get"})
-"""The messages of members whose errors are answered with `failed`. Any other error closes the connection."""
+"""The names of the messages whose errors are answered with `failed`.
+
+An error in any other message closes the connection.
+"""
 
 
 class RequestDispatcher:
-    """Handles the messages of all connections."""
+    """Dispatches the messages that arrive on the peers daemon's control connections."""
 
     def __init__(self, sessions: SessionPool, etcd: OwnEtcd, components: LazyComponents, loop: TaskSpawner) -> None:
-        """Take the components of the daemon that handle the messages."""
+        """Store the components of the daemon that handle the messages."""
         self._sessions = sessions
         self._etcd = etcd
         self._components = components
@@ -72,7 +78,7 @@ class RequestDispatcher:
         self._log = logging.getLogger("daemon")
 
     def handle(self, connection: ControlConnection, name: str, fields: object) -> None:
-        """Handle a message."""
+        """Dispatch one message from a connection, and report an unusable message to its sender."""
         session = self._sessions_by_connection.get(connection.number)
         try:
             if not isinstance(fields, dict):
@@ -146,7 +152,7 @@ class RequestDispatcher:
     def _handle_data_message(
         self, session: GroupSession, connection: ControlConnection, name: str, fields: JsonObject
     ) -> None:
-        """Handle a message about the values of a group, or its shared states."""
+        """Handle a message that reads, writes or watches a group's stored values or shared states."""
         match name:
             case "write":
                 session.write_value(
@@ -173,7 +179,7 @@ class RequestDispatcher:
                 self._log.info("a service sends %r, which this version does not know", name[:50])
 
     async def resume_shared_etcd(self, store: ChosenStore) -> None:
-        """Continue to keep an etcd together with other hosts, although no local member needs it."""
+        """Resume this host's member of a multi-host etcd, although no local group member needs it."""
         try:
             link = await self._components.neighbours.open_link(store, "")
             self._sessions.open(store, "").link = link

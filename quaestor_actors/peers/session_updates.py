@@ -1,4 +1,4 @@
-"""Keeps each session up to date with the cluster of its members and with its cookie.
+"""Updates each etcd session when its members' cluster settings or its cookie change.
 
 Members and the daemon may keep running while their cluster gets another etcd, other credentials or another cookie.
 """
@@ -27,11 +27,11 @@ UPDATE_INTERVAL_S = 2.0
 @dataclass(slots=True)
 class _TrackedSession:
     request: JoinRequest
-    """The request of the last member that has joined."""
+    """The join request of the member that joined the session last."""
     host: ClusterHost | None = None
-    """The host for which the link was opened."""
+    """The cluster host whose address the session's link was opened with."""
     error: str = ""
-    """The last error that was logged."""
+    """The last update error that was logged for the session."""
 
 
 class SessionUpdater:
@@ -46,7 +46,7 @@ class SessionUpdater:
         self._log = logging.getLogger("daemon")
 
     def track_session(self, session: GroupSession, request: JoinRequest) -> None:
-        """Repeat the choice of etcd and link for a member that has joined, as long as its session lasts."""
+        """Start updating a session's etcd settings and link periodically, until the session ends."""
         # The certificates of an etcd that the daemon keeps change only with a restart.
         if session.store.is_kept or not (request.environment_tag or request.cookie_file):
             return
@@ -82,7 +82,7 @@ class SessionUpdater:
             await session.link.open()
 
     async def _replace_link(self, session: GroupSession, request: JoinRequest) -> None:
-        """Listen at the address that the host has now, and tell the other hosts."""
+        """Open the session's link at this host's current address, and tell the other hosts."""
         here = await run_in_daemon_thread(stores.find_advertised_address, request, session.store)
         link = session.link = await self._components.neighbours.open_link(session.store, here)
         for number, local in tuple(session.state.local_members.items()):

@@ -1,4 +1,4 @@
-"""The sessions of the daemon: one for each etcd and lease duration."""
+"""The peers daemon's etcd sessions, one for each combination of etcd and lease duration."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ from quaestor_actors.util.atomic_file import write_atomically
 
 LEASES_NAME = "leases.json"
 MAJORITY_WAIT_S = 3600.0
-"""The seconds that a host without members waits for a majority that may need it. Others may never return."""
+"""The seconds that a host without members keeps its etcd running while there is no majority.
+
+The majority may need this host, but the other hosts may never return.
+"""
 
 
 class SessionPool:
@@ -39,7 +42,10 @@ class SessionPool:
         get_etcd_error: Callable[[ChosenStore], str],
         idle_s: float,
     ) -> None:
-        """Take what the sessions need (`GroupSession` explains it), and how long they stay after their last member."""
+        """Store the sessions' dependencies, and how long a session stays open after its last member.
+
+        `GroupSession` explains the dependencies.
+        """
         self._loop = loop
         self._connections = connections
         self._records = records
@@ -53,7 +59,7 @@ class SessionPool:
         self._leases = _load_leases()
         self._kept_hosts = KeptEtcdsFile()
         self._resumed_stores: set[ChosenStore] = set()
-        """The multi-host etcds that this daemon has resumed before it knows whether other hosts have members."""
+        """The multi-host etcds that were resumed at start, and for which remote members are not yet known."""
         self._log = logging.getLogger("daemon")
 
     def __iter__(self) -> Iterator[GroupSession]:
@@ -61,11 +67,14 @@ class SessionPool:
         return iter(tuple(self._sessions.values()))
 
     def has_members(self) -> bool:
-        """Return whether a member is here, connected or not."""
+        """Return whether any group member, connected or not, still needs a session of this daemon."""
         return any(map(self._is_used, self))
 
     def _is_used(self, session: GroupSession) -> bool:
-        """Return whether a member needs the session. Remote members need the etcd that this host helps to keep."""
+        """Return whether a local or remote group member needs the session.
+
+        Remote members need it if this host runs a part of their etcd.
+        """
         state, store, now = session.state, session.store, read_boot_clock()
         if state.is_current:
             self._resumed_stores.discard(store)
@@ -77,12 +86,12 @@ class SessionPool:
         )
 
     def claim_stores_to_resume(self) -> tuple[ChosenStore, ...]:
-        """Mark as resumed, and return, the etcds that the previous daemon kept only for remote members."""
+        """Return the etcds that the previous daemon ran only for remote members, and mark them as resumed."""
         self._resumed_stores |= {*self._kept_hosts.previous_stores}
         return self._kept_hosts.previous_stores
 
     def compute_latest_term_end(self) -> float:
-        """Return the time until which some member here may believe that it leads."""
+        """Return the latest time until which a local member may believe that it is the leader."""
         return max(
             (local.leads_until for session in self for local in session.state.local_members.values()), default=0.0
         )
@@ -109,7 +118,10 @@ class SessionPool:
         return self._sessions[store]
 
     def renew_lease(self, store: ChosenStore, group: str) -> None:
-        """Open a member's session now if the previous daemon has left a lease there. It raises as `open` does."""
+        """Open a member's session early if the previous daemon saved a lease for that etcd.
+
+        This raises the same errors as `open`.
+        """
         if self._leases.get(_build_lease_key(store)):
             self.open(store, group)
 
@@ -181,7 +193,7 @@ def _has_members(session: GroupSession) -> bool:
 
 
 def _is_shared(session: GroupSession) -> bool:
-    """Return whether other hosts have members that need the etcd which this one helps to keep."""
+    """Return whether members on other hosts need this host's part of the session's etcd."""
     return session.store.this is not None and any(group.members for group in session.state.groups.values())
 
 

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 
 def build_snapshot(sessions: Iterable[GroupSession], components: LazyComponents) -> DaemonSnapshot:
-    """Return all groups in all etcds that the daemon uses."""
+    """Return a snapshot of the peers daemon, with all groups in all etcds that it uses."""
     return {
         "version": get_package_version(),
         "code": running_code.get_running_installation(),
@@ -40,7 +40,7 @@ def build_snapshot(sessions: Iterable[GroupSession], components: LazyComponents)
 
 
 def list_services(sessions: Iterable[GroupSession]) -> list[ServiceDocument]:
-    """Return the services of members that are registered in no etcd that balancers reach."""
+    """Return the group members' services that balancers cannot find in an etcd themselves."""
     found = [
         _describe_service(service, group, peer)
         for session in sessions
@@ -53,7 +53,7 @@ def list_services(sessions: Iterable[GroupSession]) -> list[ServiceDocument]:
 
 
 def _iter_offered_members(session: GroupSession) -> Iterator[tuple[str, PeerRecord]]:
-    """Yield the members whose services balancers here offer, with their groups."""
+    """Yield the group name and record of each member whose services this host's balancers offer."""
     if session.store.is_own:
         yield from (
             (each.group, each.peer)
@@ -123,7 +123,7 @@ def _describe_group(session: GroupSession, name: str, group: GroupState, compone
 
 
 def _describe_tls(spec: StoreSpec) -> TlsSnapshot | None:
-    """Return the files with which the daemon connects to an etcd; None: it uses no TLS."""
+    """Return the TLS files with which the daemon connects to an etcd, or None without TLS."""
     if not spec.use_tls:
         return None
     tls = spec.tls

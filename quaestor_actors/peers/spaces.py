@@ -1,4 +1,4 @@
-"""Monitors the space usage of the etcds that the daemon keeps."""
+"""Monitors the database size of the etcds that the peers daemon runs."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ from quaestor_actors.peers.stores import ChosenStore
 
 
 class SpaceMonitor:
-    """Runs one space reader for each etcd that the daemon keeps, however many sessions it has."""
+    """Runs one task that reads the database size for each etcd that the peers daemon runs.
+
+    Sessions in the same etcd share the task.
+    """
 
     def __init__(self, sessions: Iterable[GroupSession], loop: TaskSpawner) -> None:
         """Start without any reader."""
@@ -24,7 +27,7 @@ class SpaceMonitor:
         self._spaces: dict[str, DatabaseSpace] = {}
 
     def update(self) -> None:
-        """Start a reader for each etcd that has begun to answer, and stop those of etcds without a session."""
+        """Start a size reader for each etcd that now answers, and stop the readers of unused etcds."""
         kept = [session for session in self._sessions if session.store.is_kept]
         for name in self._readers.keys() - {session.store.name for session in kept}:
             self._readers.pop(name).cancel()
@@ -35,5 +38,8 @@ class SpaceMonitor:
                 self._readers[name] = self._loop.spawn(reader.report_changes(partial(self._spaces.__setitem__, name)))
 
     def get(self, store: ChosenStore) -> DatabaseSpace | None:
-        """Return the last known space of an etcd on this host; None: it is unknown, or the daemon does not keep it."""
+        """Return the last known database space of an etcd on this host.
+
+        Return None if it is unknown, or if the daemon does not run that etcd.
+        """
         return self._spaces.get(store.name)

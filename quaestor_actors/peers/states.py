@@ -1,4 +1,4 @@
-"""Shared states of groups in one etcd: members here follow them, and change them."""
+"""Serves the shared states in one etcd to local group members, which watch and change them."""
 
 from __future__ import annotations
 
@@ -49,26 +49,35 @@ if TYPE_CHECKING:
     from quaestor_actors.util.json_types import Json
 
 WRITE_TIMEOUT_S = 6.0
-"""The seconds for which a write is retried. Electing a new leader of etcd takes one or two seconds."""
+"""The seconds for which a write to a shared state is retried.
+
+Electing a new leader of etcd takes one or two seconds.
+"""
 
 
 class _StateSubscription(NamedTuple):
-    """A member's request to follow a state."""
+    """A member's subscription to the changes of a shared state."""
 
     group: str
     fields: FollowFields
     lease: int
-    """The daemon's lease when the request came. While it is the same, etcd has not been replaced."""
+    """The id of the daemon's lease when the member subscribed.
+
+    While it stays the same, etcd has not been replaced.
+    """
     reader: StateReader
     is_replacement: bool = False
-    """Whether the member has a copy from before a restore, until the reader has sent the new one."""
+    """Whether the state is being sent again because the member's copy predates a restore of etcd.
+
+    The member keeps the old copy until the reader has sent the new one.
+    """
 
 
 class _WriteAttemptResult(NamedTuple):
-    """The result of one attempt to write."""
+    """The result of one attempt to write to a shared state."""
 
     revision: int = 0
-    """The revision of the write; 0: a condition does not hold, or there is an error."""
+    """The etcd revision of the write, or 0 if a condition failed or there was an error."""
     error: StoreError | None = None
     is_uncertain: bool = False
     """Whether the write may have taken effect despite the error, or still may."""
@@ -76,7 +85,10 @@ class _WriteAttemptResult(NamedTuple):
 
 
 class SharedStates:
-    """Serves the shared states to local members. All methods belong on the daemon's event loop."""
+    """Serves subscriptions, reads and writes of shared states to local members.
+
+    Call all methods on the daemon's event loop.
+    """
 
     def __init__(
         self,
@@ -86,7 +98,7 @@ class SharedStates:
         get_session: Callable[[], PeersSession],
         get_last_error: Callable[[], str],
     ) -> None:
-        """Begin without any state.
+        """Create the etcd client, without any subscription yet.
 
         Args:
             store: the etcd that has the states.
@@ -105,12 +117,15 @@ class SharedStates:
         self._watches = StateWatches(self._etcd, loop, self._get_offset)
         self._slots = WriteSlotPool(prefix="", lease=0)
         self._pending_writes: dict[tuple[int, Json], tuple[asyncio.Task[object] | None, WriteSlot | None]] = {}
-        """The task and the current slot (if any) of each write, by connection number and request id."""
+        """The task of each unfinished write, by connection number and request id.
+
+        Each comes with the write's current slot, if it has one.
+        """
         self.changes_by_group: Counter[str] = Counter()
         """The number of changes that local members have made to shared states, by group."""
 
     def update_store(self, store: ChosenStore) -> None:
-        """Apply the current settings of the etcd."""
+        """Switch to the current connection settings of the etcd."""
         before, self._store = self._store, store
         if store.spec != before.spec:
             self._loop.spawn(self._etcd.redirect(store.spec))
@@ -121,10 +136,13 @@ class SharedStates:
             each.reader.leave_watch()
         await self._etcd.close()
 
-    # Following
+    # Subscriptions
 
     def follow(self, connection: ControlConnection, group: str, fields: FollowFields) -> None:
-        """Send a member the whole state and then each change, or all changes since a revision."""
+        """Subscribe a member to a shared state.
+
+        The member gets the whole state and then each change, or else all changes since a revision.
+        """
         self.forget(connection, fields["id"])
         if fields["since"] is not None and fields["since"] < self._get_offset():
             _refuse_changes(connection, fields)
@@ -138,7 +156,10 @@ class SharedStates:
         )
 
     def resubscribe_all(self) -> None:
-        """Resend all copies because the offset has changed. Change feeds continue unless etcd may be replaced."""
+        """Send all subscribed states again in full, because the revision offset has changed.
+
+        Subscriptions to changes since a revision continue, unless etcd may have been replaced.
+        """
         for each in [each for each in self._subscriptions.values() if each.reader.watch is not None]:
             if each.fields["since"] is None:
                 self._replace_copy(each)
@@ -147,13 +168,16 @@ class SharedStates:
                 _refuse_changes(each.reader.connection, each.fields)
 
     def replace_copies(self, group: str) -> None:
-        """Send a group's copies again at the end of its restore. A watch cannot tell when it has sent all of that."""
+        """Send a group's subscribed states again in full when the group's restore has finished.
+
+        A watch cannot tell when it has delivered all of the restored data.
+        """
         for each in [each for each in self._subscriptions.values() if each.reader.watch is not None]:
             if each.group == group and each.fields["since"] is None:
                 self._replace_copy(each)
 
     def has_outdated_copy(self, number: int) -> bool:
-        """Return whether the member with a connection has yet to get a copy that has the last restore."""
+        """Return whether a connection's member still waits for a state to be resent after a restore."""
         own = (
             each
             for (connection_number, _), each in self._subscriptions.items()
@@ -193,7 +217,7 @@ class SharedStates:
                 self.forget(connection, number)
 
     async def _check_store_safety(self, *, accepts_unsafe: bool) -> str:
-        """Return why this etcd must not have shared states; empty: it may."""
+        """Return why this etcd is unsafe for shared states, or an empty string if it is safe."""
         if self._store.is_kept or self._store.is_managed or accepts_unsafe:
             return ""
         return await self._etcd.explain_data_loss_risk()
@@ -201,7 +225,7 @@ class SharedStates:
     # Reading and writing
 
     async def read(self, group: str, state: str, key: str) -> ValueFields:
-        """Return the newest value of a key, or its absence."""
+        """Return the current revision and, if the key exists, the newest value of a shared state's key."""
         listing = await self._etcd.get(keys.build_state_prefix(group, state) + key)
         found: ValueFields = {"revision": listing.revision + self._get_offset()}
         if listing.entries:
@@ -211,7 +235,7 @@ class SharedStates:
     def write(
         self, connection: ControlConnection, local: LocalMember, fields: SetFields
     ) -> Coroutine[None, None, WrittenFields | FailedFields]:
-        """Begin to change keys together, exactly once; wait for the revision, or the failure.
+        """Start an atomic, exactly-once write of keys, and return a coroutine for its result.
 
         Args:
             connection: the member's connection.
@@ -242,7 +266,7 @@ class SharedStates:
     async def _attempt_write(
         self, request_key: tuple[int, Json], local: LocalMember, fields: SetFields, deadline: float
     ) -> WrittenFields | FailedFields | None:
-        """Return the outcome of a write; None: nothing was written, and the next try may succeed."""
+        """Try a write once and return its result, or None if nothing was written and a retry may succeed."""
         session, last_error = self._get_session(), self._get_last_error()
         only_deletes = all(value is None for value in fields["values"].values())
         if (last_error and not (only_deletes and is_database_full_error(last_error))) or self._read_clock() > deadline:
@@ -280,7 +304,7 @@ class SharedStates:
         lease: int,
         deadline: float,
     ) -> _WriteAttemptResult:
-        """Write exactly once, with as many requests as that takes."""
+        """Write to etcd exactly once, using a slot key that shows whether a request took effect."""
         try:
             slot = await self._acquire_slot(lease)
         except StoreError as error:
@@ -297,7 +321,7 @@ class SharedStates:
     async def _delete_without_slot(
         self, operations: list[Operation], conditions: list[Condition]
     ) -> _WriteAttemptResult:
-        """Delete in a full etcd, which refuses the put of a slot.
+        """Delete keys without writing a slot key, which a full etcd would refuse.
 
         The request is sent once. It names the current revisions of its keys, so a late one deletes no newer value.
         """
@@ -315,7 +339,7 @@ class SharedStates:
         return next(iter((await self._etcd.get(key)).entries), None)
 
     async def _acquire_slot(self, lease: int) -> WriteSlot:
-        """Return a slot for a write, after the end of all writes whose outcome is unknown."""
+        """Return a free write slot, after closing the slots of all writes whose outcome is unknown."""
         if self._slots.lease != lease:
             self._slots = WriteSlotPool(prefix=keys.build_slot_prefix(lease, os.urandom(8).hex()), lease=lease)
         while self._slots.unresolved_slots:
@@ -331,7 +355,10 @@ class SharedStates:
     async def _explain_refusal(
         self, local: LocalMember, fields: SetFields, lease: int, deadline: float
     ) -> FailedFields | None:
-        """Return a failure for the member's condition that does not hold; None: a daemon's condition failed."""
+        """Return the failure that says which of a member's write conditions does not hold.
+
+        Return None if it was one of the daemon's own conditions that failed.
+        """
         if (token := fields["token"]) is not None:
             leading = (
                 await self._etcd.get(keys.build_candidate_key(local.group, lease, local.peer.identifier))
@@ -348,7 +375,10 @@ class SharedStates:
         return bool((await self._etcd.get(keys.RESTORING_KEY)).entries)
 
     async def _await_restore(self, deadline: float) -> FailedFields | None:
-        """Wait for a restore that blocks a write. Return the failure; None: the restore is over, so try again."""
+        """Wait for the end of a restore that blocks a write, and return a failure if it takes too long.
+
+        Return None if the restore is over, so that the write can be retried.
+        """
         while self._read_clock() < deadline - MAX_RETRY_S:
             await asyncio.sleep(FIRST_RETRY_S)
             if not await self._is_restoring():
@@ -358,7 +388,7 @@ class SharedStates:
     async def _send_until_settled(
         self, writing: WriteInFlight, deadline: float
     ) -> tuple[WriteInFlight | WriteResult, StoreError | None]:
-        """Send a write until its outcome is known, or the time is over.
+        """Repeat a write's requests until its outcome is known or the deadline has passed.
 
         Returns:
             The write or its outcome, and the reason why etcd refuses it, or does not answer.
@@ -389,7 +419,10 @@ class SharedStates:
                 writing = found
 
     async def _send_next_request(self, writing: WriteInFlight) -> WriteInFlight | WriteResult | None:
-        """Send the next request of a write; None: its outcome stays unknown."""
+        """Send the next etcd request of a write, and return the write's new state or its result.
+
+        Return None if the outcome stays unknown.
+        """
         if writing.phase is WritePhase.READ_SLOT:
             return writing.on_slot_read(await self._fetch_entry(writing.slot.key))
         operations, conditions = writing.build_transaction()
@@ -407,7 +440,7 @@ def _refuse_changes(connection: ControlConnection, fields: FollowFields) -> None
 def _build_transaction(
     local: LocalMember, fields: SetFields, lease: int, offset: int
 ) -> tuple[list[Operation], list[Condition]]:
-    """Return the operations that a member requests, and their conditions."""
+    """Return the etcd operations and conditions for a member's write to a shared state."""
     prefix = keys.build_state_prefix(local.group, fields["state"])
     operations: list[Operation] = [
         Delete(key=prefix + key) if value is None else Put(key=prefix + key, value=value)
@@ -425,7 +458,10 @@ def _build_transaction(
 
 
 def _convert_store_error(error: StoreError, *, is_uncertain: bool) -> FailedFields | None:
-    """Return the failure of a write; None: nothing was written, and the next try may succeed."""
+    """Convert an etcd error to the failure reply for a write, or return None to retry.
+
+    None means that nothing was written, and that the next attempt may succeed.
+    """
     if is_uncertain:
         return _build_failure("etcd", f"{error}; the value may have been written or not")
     if isinstance(error, StoreDeniedError):

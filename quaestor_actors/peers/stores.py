@@ -1,4 +1,7 @@
-"""Chooses the etcd of a group: the one that the member names, that of its cluster, or the daemon's own."""
+"""Chooses the etcd of a group.
+
+It is the etcd that the member names, or that of the member's cluster, or the peers daemon's own.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,10 @@ from quaestor_actors.errors import OperationError
 from quaestor_actors.peers import own_etcd
 
 _COPY_LOCK = threading.Lock()
-"""The lock for copying a cluster's files. Members join at the same time, each on a thread."""
+"""The lock held while a cluster's files are copied.
+
+Several members may join at the same time, each on its own thread.
+"""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -30,16 +36,16 @@ class ChosenStore:
 
     spec: StoreSpec
     is_own: bool
-    """Whether the daemon itself keeps this etcd, for this machine alone."""
+    """Whether the peers daemon runs this etcd itself, for this machine alone."""
     this: Address | None = None
-    """This host's address among the hosts that keep the etcd together; None: no hosts do."""
+    """This host's address in a multi-host etcd, or None for any other kind of etcd."""
     hosts: EtcdHostAddresses | None = None
     cookie_file: str = ""
-    """The file with the secret for messages between hosts; empty: they send none."""
+    """The path of the cookie that secures messages between hosts, or "" if they send none."""
     is_managed: bool = False
     """Whether the members' cluster has started this etcd, with settings that lose no data."""
     cluster: Path | None = None
-    """The runtime directory of the cluster that names this etcd; None: no cluster does."""
+    """The runtime directory of the cluster that configures this etcd, or None if no cluster does."""
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, ChosenStore) and self._identity == other._identity
@@ -53,7 +59,7 @@ class ChosenStore:
         return (self.cluster, self.spec.lease_ttl_s) if self.cluster else (self.spec, self.is_own, self.this)
 
     def is_shared_with(self, other: ChosenStore) -> bool:
-        """Return whether members of one group may use both stores, because they seem to be the same etcd."""
+        """Return whether both seem to be the same etcd, so that members of one group may use either."""
         if self.hosts is not None and other.hosts is not None and self.hosts.names == other.hosts.names:
             # This machine stands for several hosts.
             return True
@@ -61,22 +67,22 @@ class ChosenStore:
 
     @property
     def is_kept(self) -> bool:
-        """Whether the daemon keeps this etcd, alone or with other hosts."""
+        """Whether the peers daemon runs this etcd, alone or together with other hosts."""
         return self.is_own or self.this is not None
 
     @property
     def address(self) -> str:
-        """This host's address among the hosts that keep the etcd together; empty: no hosts do."""
+        """This host's `HOST:PORT` in a multi-host etcd, or "" for any other kind of etcd."""
         return "" if self.this is None else join_address(*self.this)
 
     @property
     def other_host_addresses(self) -> frozenset[str]:
-        """The addresses of the other hosts that keep this etcd."""
+        """The addresses of the other hosts of a multi-host etcd."""
         return frozenset() if self.hosts is None else self.hosts.names - {self.address}
 
     @property
     def name(self) -> str:
-        """The etcd's address, in a form for people."""
+        """A human-readable name of the etcd, made from its addresses."""
         if self.is_own:
             return "the peers daemon's own"
         if self.this is not None:
@@ -85,7 +91,7 @@ class ChosenStore:
 
 
 def choose_store(request: JoinRequest) -> ChosenStore:
-    """Return the etcd for a member.
+    """Return the etcd that a joining member's group is to use.
 
     Raises:
         UnusableMessageError: the member must name one; the text says why.
@@ -115,7 +121,7 @@ def choose_store(request: JoinRequest) -> ChosenStore:
 
 
 def fetch_cluster(request: JoinRequest) -> None:
-    """Update the copy of the files of a member's cluster, if that belongs to another user.
+    """Update the local copy of a cluster's files if the member's cluster belongs to another user.
 
     This may wait for the launcher, so the event loop must not call it.
 
@@ -136,12 +142,15 @@ def fetch_cluster(request: JoinRequest) -> None:
 
 
 def build_shared_etcd_spec(this: Address) -> StoreSpec:
-    """Return the spec of the etcd that this host keeps with others. Its socket is in the daemon's directory."""
+    """Return the connection settings of this host's member of a multi-host etcd.
+
+    Its socket is in the daemon's directory.
+    """
     return StoreSpec(endpoints=((f"{UNIX_SCHEME}localhost:{this[1]}", 0),))
 
 
 def with_this_host(hosts: EtcdHostAddresses) -> EtcdHostAddresses:
-    """Return the hosts with the address of this machine among them.
+    """Return a copy of the etcd hosts in which this machine's own address is identified.
 
     This may wait for a DNS server, so the event loop must not call it.
 
@@ -172,7 +181,10 @@ def _find_own_address(addresses: Sequence[Address]) -> Address:
 
 
 def _resolve_local_only_address(host: str) -> str:
-    """Return a host's address if it is loopback or unspecified, and so of no use to other machines; else empty."""
+    """Return a host's IP address if it is loopback or unspecified, and otherwise an empty string.
+
+    Such an address is of no use to other machines.
+    """
     try:
         found = [str(each[4][0]) for each in socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM)]
     except (OSError, UnicodeError):
@@ -181,7 +193,7 @@ def _resolve_local_only_address(host: str) -> str:
 
 
 def _is_this_machine(host: str) -> bool:
-    """Return whether a host is this machine: only then can a socket have one of its addresses."""
+    """Return whether a host is this machine, by trying to bind a socket to its addresses."""
     try:
         found = socket.getaddrinfo(host, 0, type=socket.SOCK_DGRAM)
     except (OSError, UnicodeError):
@@ -194,13 +206,13 @@ def _is_this_machine(host: str) -> bool:
 
 
 def find_cluster_host(environment_tag: str) -> ClusterHost | None:
-    """Return this machine's entry in a member's multi-host cluster; None: the member is in no such cluster."""
+    """Return this machine's entry in a member's multi-host cluster, or None if it is in no such cluster."""
     cluster = _try_read_cluster(environment_tag)
     return None if cluster is None else cluster.host
 
 
 def list_services_to_register(request: JoinRequest) -> tuple[Location, ...]:
-    """Return the services to register for a member: those that its agent in a cluster does not register."""
+    """Return those services of a joining member that its cluster agent does not register already."""
     cluster = _try_read_cluster(request.environment_tag)
     agent = MemberName.parse(parse_member_name(request.environment_tag)).agent
     registered = frozenset() if cluster is None else cluster.services.get(agent, frozenset())
@@ -208,13 +220,19 @@ def list_services_to_register(request: JoinRequest) -> tuple[Location, ...]:
 
 
 def parse_member_name(environment_tag: str) -> str:
-    """Return the name that a member of a cluster has there, such as `Worker/2`; empty: it is no such member."""
+    """Return the member name in an environment tag, such as `Worker/2`.
+
+    Return an empty string if the process is no member of a cluster.
+    """
     parts = environment_tag.rsplit(" ", 3)
     return parts[1] if len(parts) == 4 else ""  # noqa: PLR2004 - the format of environment tags
 
 
 def _check_names(spec: StoreSpec) -> None:
-    """Refuse names that would mean something else to the daemon, or nothing."""
+    """Raise an error if an etcd endpoint is malformed, or if a TLS or password path is not absolute.
+
+    Such names would mean something else to the daemon, or nothing.
+    """
     for host, _ in spec.endpoints:
         if not host.isprintable() or set(host) & set(" /@?#"):
             raise UnusableMessageError(f"etcd.endpoints has {host!r}; write HOST:PORT")
@@ -225,7 +243,7 @@ def _check_names(spec: StoreSpec) -> None:
 
 
 def _find_cluster_store(environment_tag: str) -> StoreSpec | None:
-    """Return the etcd of the cluster that keeps a process running; None: there is no such cluster, or it has none."""
+    """Return the etcd of the cluster that supervises a process, or None without a cluster or an etcd."""
     try:
         cluster = _read_cluster(environment_tag)
     except OSError as error:
@@ -247,7 +265,10 @@ def _explain_unknown_etcd(reason: str) -> UnusableMessageError:
 
 
 def _try_read_cluster(environment_tag: str) -> ClusterStores | None:
-    """Return the store settings of a member's cluster, or None if unreadable: the member may name its own etcd."""
+    """Return the store settings of a member's cluster, or None if they cannot be read.
+
+    That is no error, because the member may name its own etcd.
+    """
     try:
         return _read_cluster(environment_tag)
     except OSError:
@@ -287,7 +308,7 @@ def _is_owned_by_other_user(directory: Path) -> bool:
 
 
 def find_advertised_address(request: JoinRequest, store: ChosenStore) -> str:
-    """Return the address of this machine for the members of a group elsewhere.
+    """Return the address at which group members on other hosts reach this machine.
 
     This may wait for a DNS server, so the event loop must not call it.
     """
@@ -307,7 +328,7 @@ def find_advertised_address(request: JoinRequest, store: ChosenStore) -> str:
 
 
 def _find_source_address(host: str, port: int) -> str:
-    """Return the local address from which this machine reaches another one; empty: there is no route."""
+    """Return the local address from which this machine reaches a host, or "" if there is no route."""
     try:
         family, kind, protocol, _, address = socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)[0]
         with socket.socket(family, kind, protocol) as probe:
@@ -320,6 +341,6 @@ def _find_source_address(host: str, port: int) -> str:
 
 
 def _is_local_only(address: str) -> bool:
-    """Return whether an address is loopback or unspecified, so that each machine takes it for itself."""
+    """Return whether an IP address is loopback or unspecified, and so useless to other machines."""
     found = ip_address(address.partition("%")[0])
     return found.is_loopback or found.is_unspecified

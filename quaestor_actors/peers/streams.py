@@ -1,4 +1,7 @@
-"""The stream between the peers daemons of two hosts: many questions at once, and their answers in any order."""
+"""The gRPC stream between the peers daemons of two hosts.
+
+Many requests may be in flight at once, and their responses come in any order.
+"""
 
 from __future__ import annotations
 
@@ -17,33 +20,39 @@ if TYPE_CHECKING:
     from quaestor_actors.util.json_types import JsonObject
 
 MAX_UNSENT_BYTES = 16_000_000
-"""The number of unsent bytes above which a host gets no further question."""
+"""The number of unsent bytes on a stream above which further requests to that host fail."""
 MAX_GREETING_DELAY_S = 2.0
-"""The longest wait for the other host's first message, its clock time. A later one is too inexact."""
+"""The seconds to wait for a stream's first message, which has the other host's clock time.
+
+A later message would give too inexact a time.
+"""
 _CERTIFICATE_ERRORS = ("CERTIFICATE_VERIFY_FAILED", "CERTIFICATE_REQUIRED", "UNKNOWN_CA", "DECRYPT_ERROR")
 """The words in BoringSSL's errors about a certificate from another CA."""
 
 
 class UnreachableError(Exception):
-    """Another host does not answer; the text says why. It may have done what it was asked for."""
+    """Another host does not answer a request, although it may have executed it.
+
+    The message says why.
+    """
 
 
 class ForeignCookieError(UnreachableError):
-    """Another host has another cookie, so it was asked nothing."""
+    """The other host has a different cookie, so the request was not sent."""
 
 
 class StreamMessageWriter:
     """Queues messages for a gRPC stream, which accepts only one write at a time."""
 
     def __init__(self, write: Callable[[bytes], Awaitable[None]]) -> None:
-        """Take the write function of the stream, and start the writing task."""
+        """Store the write function of the stream, and start the task that writes."""
         self.unsent_bytes = 0
         self._write = write
         self._unsent_messages: asyncio.Queue[bytes] = asyncio.Queue()
         self.task = asyncio.create_task(self._write_queued_messages())
 
     def send(self, message: GreetingFrame | QuestionFrame | AnswerFrame) -> None:
-        """Send a message as soon as possible."""
+        """Queue a message to be written to the stream."""
         data = json.dumps(message, separators=(",", ":")).encode()
         self.unsent_bytes += len(data)
         self._unsent_messages.put_nowait(data)
@@ -58,10 +67,10 @@ class StreamMessageWriter:
 
 
 class HostStream:
-    """The stream to another host. Once it has failed, it is of no more use."""
+    """The client side of the gRPC stream to another host. It cannot be reused after a failure."""
 
     def __init__(self, address: str, channel: grpc.aio.Channel, method: str) -> None:
-        """Begin to connect.
+        """Start connecting to the other host.
 
         Args:
             address: the other host's address, for messages.
@@ -79,7 +88,7 @@ class HostStream:
         self._task = asyncio.create_task(self._run_stream(method))
 
     async def ask(self, name: QuestionName, message: Mapping[str, object], *, timeout_s: float) -> JsonObject:
-        """Ask a question and return the answer. The other host gets the deadline, too.
+        """Send a request with its deadline to the other host, and return the response.
 
         Raises:
             ForeignCookieError: the host has another cookie.
@@ -124,7 +133,7 @@ class HostStream:
             await self._channel.close()
 
     async def _read_answers(self, stream: Any) -> None:
-        """Read answers until the stream ends."""
+        """Read the greeting, and then pass each response to its waiting request until the stream ends."""
         begun_at = read_boot_clock()
         greeting = await stream.read()
         now = read_boot_clock()
@@ -139,7 +148,7 @@ class HostStream:
                 answer.set_result(found["answer"])
 
     async def close(self) -> None:
-        """End the stream."""
+        """Close the stream to the other host."""
         self._task.cancel()
         with suppress(asyncio.CancelledError):
             await self._task

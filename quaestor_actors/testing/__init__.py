@@ -1,4 +1,6 @@
-"""Fakes and contract tests for your own parts: a clock, processes and probes that a test controls.
+"""Fakes and contract tests for testing your own extensions.
+
+The fakes are a clock, processes and probes that a test controls.
 
 None of them needs an actor system or gRPC, or starts a thread or a process. `RankingContract` is in
 `quaestor_actors.testing.ranking`, because it needs hypothesis.

@@ -18,17 +18,20 @@ FIRST_DESCRIPTOR = 1_000_000
 
 
 class FakeTimer:
-    """Has the interface of `adapters.machine.timer.Timer`. `fd` is only a number, not an open file."""
+    """A fake of `adapters.machine.timer.Timer` that follows a `FakeClock`.
+
+    `fd` is only a number, not an open file.
+    """
 
     def __init__(self, clock: FakeClock, fd: int) -> None:
         """Create a timer of a clock. Tests use `FakeClock.timer` instead."""
         self.fd = fd
         self.at: float | None = None
-        """The time at which the timer is due; None: never."""
+        """The time at which the timer is due, or None if it is not set."""
         self._clock = clock
 
     def set(self, at: float | None) -> None:
-        """Replace the time at which the timer is due. It may be in the past; None: never."""
+        """Set the time at which the timer is due, which may be in the past. None disarms the timer."""
         self.at = at
 
     def clear(self) -> None:
@@ -38,7 +41,7 @@ class FakeTimer:
 
     @property
     def is_due(self) -> bool:
-        """Whether the time has come; a real descriptor would then be readable."""
+        """Whether the timer has expired. A real timer's descriptor would then be readable."""
         return self.at is not None and self.at <= self._clock.now()
 
 
@@ -49,7 +52,7 @@ class FakeClock:
     """
 
     def __init__(self, start: float = 1000.0, *, epoch: float = 1_700_000_000.0) -> None:
-        """Set the times; they stand still until a test moves them.
+        """Set the initial monotonic and wall-clock times, which stand still until a test moves them.
 
         Args:
             start: The first value of `now`, like the uptime of a machine.
@@ -74,11 +77,11 @@ class FakeClock:
 
     @property
     def next_due(self) -> float | None:
-        """The time at which the next timer is due, perhaps in the past; None if no timer is set."""
+        """The time at which the next timer is due, perhaps in the past, or None if no timer is set."""
         return min((timer.at for timer in self._timers if timer.at is not None), default=None)
 
     def advance(self, seconds: float, *, at_due: Callable[[], None] | None = None) -> None:
-        """Move the time forward, with a stop at the time of each timer.
+        """Move the time forward, stopping at each timer's due time to call `at_due`.
 
         Args:
             seconds: How far; not negative.
@@ -97,7 +100,7 @@ class FakeClock:
         self._now = max(self._now, end)
 
     def jump(self, seconds: float) -> None:
-        """Move the time forward without a stop, like after a suspended machine wakes up: all timers are due at once.
+        """Move the time forward in one step, as after a suspend, so that timers become due together.
 
         Raises:
             ValueError: `seconds` is negative.

@@ -1,4 +1,4 @@
-"""Health checks whose results a test sets.
+"""A fake health probe whose results a test sets.
 
 reports = []
 probe = FakeProbe(on_report=lambda key, health, detail: reports.append((key, health)))
@@ -20,7 +20,7 @@ Key = TypeVar("Key", bound=Hashable)
 
 
 class FakeProbe(Generic[Key]):
-    """Watches any number of members and reports every change of their health, like the real probes.
+    """A fake health probe that reports each change of its members' health, like the real probes.
 
     It reports the first result for a member, and then each one that differs from the last. The results come from
     `answer`, else from `by_default`. They need not match what the process really does.
@@ -32,7 +32,7 @@ class FakeProbe(Generic[Key]):
         on_report: Callable[[Key, Health, str], None],
         by_default: Callable[[Key], Health | None] = lambda _key: Health.SERVING,
     ) -> None:
-        """Start without members.
+        """Create a probe that watches no members yet.
 
         Args:
             on_report: Called with the key, the health, and a line for users.
@@ -45,16 +45,16 @@ class FakeProbe(Generic[Key]):
 
     @property
     def watched(self) -> frozenset[Key]:
-        """The watched members."""
+        """The keys of the members that the probe watches."""
         return frozenset(self._last_health)
 
     def add(self, key: Key, _target: object = None) -> None:
-        """Watch a member from now on, and check it at once; its previous health is dropped."""
+        """Start watching a member and check it at once, forgetting any previous health."""
         self._last_health[key] = None
         self._check_member(key)
 
     def remove(self, key: Key) -> None:
-        """Stop watching a member; no effect if it is not watched."""
+        """Stop watching a member. This has no effect if it is not watched."""
         self._last_health.pop(key, None)
 
     async def close(self) -> None:
@@ -64,7 +64,7 @@ class FakeProbe(Generic[Key]):
     # For the test
 
     def answer(self, key: Key, *healths: Health | None) -> None:
-        """Set the results of the next checks of a member, in this order; the last one stays.
+        """Set the results of a member's next health checks, in order. The last result repeats.
 
         With several results, the member flaps. None stands for a check without a result. A call without results
         restores the default.

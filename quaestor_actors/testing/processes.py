@@ -1,4 +1,4 @@
-"""Fake processes for tests: they run, hang, die, ignore signals and leave children behind.
+"""Fake processes for tests, which can hang, die, ignore signals and leave children behind.
 
     system = FakeProcesses()
     watched = system.spawn(spec, member="Worker/1 1", port=5161, environment={}, log_path=Path("unused"))
@@ -42,7 +42,7 @@ HIDDEN_HOLDER = PortHolder(pid=None, description="a process of another user")
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class FakeProcess:
-    """One process. A test may change the fields that decide its future."""
+    """One simulated process. A test may change its fields to control how it behaves."""
 
     pid: int
     start_ticks: int
@@ -50,46 +50,52 @@ class FakeProcess:
     group: int
     """The pid of the leader of its process group."""
     tag: str = ""
-    """The member's environment tag; empty: the process is not a member."""
+    """The member's environment tag, or "" if the process is not a member."""
     is_forked: bool = False
-    """Whether a member has started this process. It then has the member's tag, but is no member itself."""
+    """Whether a member has started this process.
+
+    It then has the member's tag, but is no member itself.
+    """
     port: int | None = None
-    """The port on which it listens, from its start to its end."""
+    """The port on which the process listens for as long as it lives."""
     shares_port: bool = False
-    """Whether others may listen on its port, too."""
+    """Whether other processes may listen on the same port."""
     is_child: bool = True
-    """Whether it is a child of the code under test, which then has to reap it. Otherwise it is reaped at once."""
+    """Whether the process is a child of the code under test, which then has to reap it.
+
+    Any other process is reaped at once.
+    """
     is_hidden: bool = False
     """Whether the process belongs to another user, so that `holder_of` does not find its pid."""
     ignores: set[signal.Signals] = field(default_factory=set)
-    """The signals that it ignores, except SIGKILL and SIGSTOP."""
+    """The signals that the process ignores. SIGKILL and SIGSTOP cannot be ignored."""
     code_when_asked: int | None = None
-    """Its exit code after a signal asks it to end; None: the signal kills it."""
+    """The code with which the process exits on a stop signal, or None if the signal kills it."""
     resident_bytes: int = 10_000_000
     hangs: bool = False
-    """Whether the process is stopped, so that signals other than SIGKILL and SIGCONT wait."""
+    """Whether the process is suspended, so that signals other than SIGKILL and SIGCONT stay pending."""
     waiting: list[signal.Signals] = field(default_factory=list)
     signals: list[signal.Signals] = field(default_factory=list)
-    """All signals that it has received."""
+    """All signals that the process has received."""
     ending: ProcessExit | None = None
-    """How it ended; None: it is alive."""
+    """The exit status of the process, or None while it is alive."""
 
     @property
     def is_alive(self) -> bool:
-        """Whether it has not ended. A process that hangs is alive, too."""
+        """Whether the process has not ended. A suspended process is alive, too."""
         return self.ending is None
 
     @property
     def id(self) -> ProcessId:
-        """Its identity, which no later process with the same pid has."""
+        """The pid and start time of the process, which tell it from later processes with the same pid."""
         return ProcessId(pid=self.pid, start_ticks=self.start_ticks)
 
 
 class FakeProcesses:
-    """The processes and ports of one machine."""
+    """A simulation of the processes and ports of one machine, for tests."""
 
     def __init__(self, clock: FakeClock | None = None) -> None:
-        """Start without processes.
+        """Create a simulated machine without any processes.
 
         Args:
             clock: Sets the start times; a slow start moves it. None: the object makes its own clock.
@@ -102,9 +108,9 @@ class FakeProcesses:
         self._last_descriptor = FIRST_DESCRIPTOR - 1
         self._last_port = FIRST_FREE_PORT - 1
         self.next_pid: int | None = None
-        """The pid for the next process, if it is free. It serves to test reused pids."""
+        """The pid to give the next process if it is free, for testing the reuse of pids."""
         self.spawn_takes_s = 0.0
-        """The duration of each `spawn`."""
+        """The seconds by which each `spawn` advances the fake clock."""
         self.spawn_faults: list[str] = []
         """The reasons with which the next calls of `spawn` fail, one for each call."""
         self.on_spawn: Callable[[FakeProcess], None] = lambda _process: None
@@ -124,7 +130,7 @@ class FakeProcesses:
 
     @property
     def open_descriptors(self) -> frozenset[int]:
-        """The open descriptors."""
+        """The fake pidfds that are currently open."""
         return frozenset(self._descriptors)
 
     def process(self, pid: int) -> FakeProcess:
@@ -172,11 +178,11 @@ class FakeProcesses:
         return child
 
     def exit(self, process: FakeProcess, code: int = 0) -> None:
-        """Let a process exit by itself; no effect if it has ended."""
+        """Make a process exit with a code. This has no effect if it has already ended."""
         self._end_process(process, ProcessExit(reason=f"exited with code {code}", is_normal=code == 0, code=code))
 
     def crash(self, process: FakeProcess, number: signal.Signals = signal.SIGSEGV) -> None:
-        """Let a process die by a signal from outside; no effect if it has ended."""
+        """Make a process die from a signal. This has no effect if it has already ended."""
         self._end_process(process, ProcessExit(reason=f"killed by {number.name}", is_normal=False, code=128 + number))
 
     def send(self, process: FakeProcess, number: signal.Signals) -> None:
@@ -203,12 +209,12 @@ class FakeProcesses:
                 self._deliver_signal(process, number)
 
     def close(self, *descriptors: int) -> None:
-        """Close descriptors, like the kernel when their process ends; unknown ones are ignored."""
+        """Close fake pidfds, as the kernel does when their owner ends. Unknown ones are ignored."""
         for descriptor in descriptors:
             self._descriptors.pop(descriptor, None)
 
     def disown(self, prefix: str) -> None:
-        """Simulate the end of the members' parent: another process reaps all members with this tag prefix."""
+        """Simulate the exit of the parent of all members with a tag prefix, so that another process reaps them."""
         for process in list(self._processes_by_pid.values()):
             if process.tag.startswith(prefix):
                 process.is_child = False
@@ -226,7 +232,7 @@ class FakeProcesses:
         environment: Mapping[str, str],  # noqa: ARG002 - the interface of the real function
         log_path: Path,  # noqa: ARG002 - the interface of the real function
     ) -> WatchedProcess:
-        """Start a member in its own session. It listens at once.
+        """Start a fake member process in its own session. It listens on its port at once.
 
         Raises:
             SpawnError: There is no executable, or the test has set an error.
@@ -241,12 +247,12 @@ class FakeProcesses:
         return self._open_pidfd(process)
 
     def start_ticks(self, pid: int) -> int | None:
-        """Return the start time of a live process; None for a zombie or no process."""
+        """Return the start time of a live process, or None for a zombie or an unknown pid."""
         process = self._processes_by_pid.get(pid)
         return process.start_ticks if process is not None and process.is_alive else None
 
     def watch(self, process: ProcessId) -> WatchedProcess | None:
-        """Open a descriptor of a live process; None if it has ended, even if another process has its pid now."""
+        """Open a pidfd for a process, or return None if it has ended, even if its pid was reused."""
         is_same = self.start_ticks(process.pid) == process.start_ticks
         return self._open_pidfd(self._processes_by_pid[process.pid]) if is_same else None
 
@@ -297,7 +303,7 @@ class FakeProcesses:
             self.forget(watched)
 
     def forget(self, watched: WatchedProcess) -> None:
-        """Close the descriptor.
+        """Close the pidfd of a watched process.
 
         Raises:
             OSError: It is already closed.
@@ -311,11 +317,14 @@ class FakeProcesses:
         return {each.id: each.tag.removeprefix(prefix) for each in members}
 
     def find_remains(self, prefix: str) -> dict[ProcessId, str]:
-        """Return the live processes that members with this tag prefix have started and that have left their groups."""
+        """Return the live children of members with this tag prefix that have left their process groups."""
         return {each.id: each.tag.removeprefix(prefix) for each in self._list_tagged(prefix) if each.is_forked}
 
     def is_tagged(self, process: ProcessId, prefix: str) -> bool:
-        """Return whether a process leads a session and has such a tag, even if a member has started it."""
+        """Return whether a process leads a session and has an environment tag with this prefix.
+
+        That includes processes that a member has started.
+        """
         return any(found.id == process for found in self._list_tagged(prefix))
 
     def is_stopped(self, pid: int) -> bool:
@@ -323,7 +332,7 @@ class FakeProcesses:
         return self.start_ticks(pid) is not None and self._processes_by_pid[pid].hangs
 
     def listens_on(self, process: ProcessId, port: int) -> bool:
-        """Return whether a live process listens on a port, and is not hidden."""
+        """Return whether a live process listens on a port and does not belong to another user."""
         return any(each.id == process and each.port == port and not each.is_hidden for each in self.alive)
 
     def rss_bytes(self, pid: int) -> int | None:
@@ -353,7 +362,7 @@ class FakeProcesses:
         return PortHolder(pid=process.pid, description=f"pid {process.pid} ({process.name})")
 
     def listener(self, port: int) -> FakeProcess | None:
-        """Return the live process that listens on a port; the oldest, if there are several."""
+        """Return the oldest live process that listens on a port, or None."""
         return next((each for each in self.alive if each.port == port), None)
 
     # Helpers

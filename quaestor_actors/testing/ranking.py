@@ -1,4 +1,6 @@
-"""The contract test for your own ranking: it must sort any candidates in one order, and lose none.
+"""The contract test for a custom ranking of the balancer's candidates.
+
+A ranking must sort any candidates into one order, and lose none.
 
 It needs hypothesis, which quaestor-actors itself does not. Each method that begins with `test` checks one rule. It
 takes no arguments and raises an exception on failure, so pytest, unittest and other runners can call it.
@@ -32,7 +34,7 @@ NOW = 1000.0
 """The time of the first ranking, in seconds of the monotonic clock."""
 
 LATER_S = (0.0, 0.5, 1.0, 4.9, 5.0, 5.1, 60.0, 1e6)
-"""The delays after which the candidates are ranked again."""
+"""The delays in seconds after which the tests rank the same candidates again."""
 
 PERMUTED = 4
 """The largest number of candidates that are tried in every permutation."""
@@ -43,7 +45,7 @@ _shares = st.sampled_from([0.0, 0.5, 1.0])
 
 
 class RankingContract(ABC):
-    """The rules for every ranking, and further ones for a `KeyedRanking`.
+    """The test cases that every ranking must pass, with further ones for a `KeyedRanking`.
 
     Derive a class that makes your ranking:
 
@@ -54,19 +56,28 @@ class RankingContract(ABC):
     """
 
     settings: Settings | None = None
-    """Settings of hypothesis, such as the number of examples for each rule; None: those of the current profile."""
+    """The hypothesis settings for these tests, or None for those of the current profile.
+
+    They include the number of examples for each rule.
+    """
 
     @abstractmethod
     def make_ranking(self) -> Ranking:
-        """Return a new ranking object, like the balancer makes one. All of them must rank alike."""
+        """Return a new instance of the ranking under test. All instances must rank alike."""
 
     def locations(self) -> st.SearchStrategy[Location]:
-        """Return a strategy for locations of one service: a few hosts, some with names that differ only in case."""
+        """Return a hypothesis strategy for the locations of one service.
+
+        They are on a few hosts, some with names that differ only in case.
+        """
         hosts = st.sampled_from(["a", "A", "b", "c", "straße"])
         return st.builds(Location, service_name=st.just("Worker"), host_name=hosts, port=st.integers(1, 4))
 
     def reports(self) -> st.SearchStrategy[LoadReport]:
-        """Return a strategy for reports. Some have common numbers, so that many are equal; others have any numbers."""
+        """Return a hypothesis strategy for load reports.
+
+        Some have common numbers, so that many are equal. Others have any numbers.
+        """
         everyday = st.builds(
             LoadReport,
             request_capacity=st.integers(1, 3),
@@ -87,7 +98,7 @@ class RankingContract(ABC):
         return st.one_of(everyday, anything)
 
     def candidates(self) -> st.SearchStrategy[Candidate]:
-        """Return a strategy for candidates with a capacity above 0, like those from the balancer."""
+        """Return a hypothesis strategy for candidates with a capacity above 0, like the balancer's."""
         return st.builds(
             Candidate,
             location=self.locations(),
@@ -98,7 +109,7 @@ class RankingContract(ABC):
         )
 
     def services(self, *, max_size: int = 8) -> st.SearchStrategy[list[Candidate]]:
-        """Return a strategy for all candidates of a service, each location once."""
+        """Return a hypothesis strategy for a service's list of candidates, with unique locations."""
         return st.lists(self.candidates(), max_size=max_size, unique_by=lambda each: each.location)
 
     # Every ranking
@@ -139,7 +150,7 @@ class RankingContract(ABC):
         self._run_with_hypothesis(check, self.services(max_size=20), st.randoms(use_true_random=False))
 
     def test__rank__remembers_nothing(self) -> None:
-        """The same candidates give the same order, from every object and whatever was ranked in between."""
+        """Check that the same candidates give the same order, in any instance and after other rankings."""
 
         def check(some: list[Candidate], others: list[Candidate], later_s: float) -> None:
             one, other = self.make_ranking(), self.make_ranking()
@@ -162,7 +173,7 @@ class RankingContract(ABC):
         self._run_with_hypothesis(check, self.services())
 
     def test__rank__returns_what_can_be_cut_off(self) -> None:
-        """The balancer takes the first candidates by slicing."""
+        """Check that the result can be sliced, because the balancer takes the first candidates that way."""
 
         def check(some: list[Candidate]) -> None:
             ranked = self.make_ranking().rank(some, now=NOW)
@@ -202,7 +213,10 @@ class RankingContract(ABC):
         self._run_with_hypothesis(check, self.candidates(), st.floats(0.0, 100.0), st.floats(0.0, 1.0))
 
     def test__kept_order__is_that_of_sorting_anew(self) -> None:
-        """Like in the balancer: only changed candidates are moved, and the others are not compared again."""
+        """Check that the order which the balancer updates incrementally equals a fresh sort.
+
+        The balancer moves only changed candidates, and does not compare the others again.
+        """
         ranking = self._make_keyed_ranking_or_skip()
         changes = st.one_of(self.candidates(), self.locations(), st.sampled_from(LATER_S))
 

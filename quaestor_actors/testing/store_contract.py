@@ -1,4 +1,4 @@
-"""The contract of stores: the promises of `core.store.Store`, as test cases for every implementation.
+"""The contract tests that every implementation of `core.store.Store` must pass.
 
 Each method that begins with `test` checks one promise. It takes no arguments and fails by an exception, so that pytest,
 unittest and other runners can call it. docs/testing.md has an example.
@@ -44,7 +44,7 @@ LONG_TTL_S = 60.0
 UNKNOWN_LEASE = 123_456_789
 
 EVENT_TIMEOUT_S = 20.0
-"""How long a case waits for an event that should come at once."""
+"""The seconds that a test case waits for an event that should come at once."""
 
 RETRY_DELAY_S = 0.02
 
@@ -52,35 +52,47 @@ Watch = AsyncGenerator[WatchBatch, None]
 
 
 class StoreHarness(ABC):
-    """Describes a store to its test cases. Each case needs a new object, as pytest and unittest create it."""
+    """The base class with the settings and hooks through which the contract tests use a store.
+
+    Each case needs a new object, as pytest and unittest create it.
+    """
 
     shares_data = True
-    """Whether two stores from `open_store` share their keys; False for stores in memory."""
+    """Whether two stores from `open_store` share their keys. It is False for stores in memory."""
 
     shortest_ttl_s = 1.0
-    """The time of the shortest lease that the store grants. Some cases wait until such a lease ends."""
+    """The duration of the shortest lease that the store grants.
+
+    Some cases wait until such a lease ends.
+    """
 
     many_keys = 5_050
-    """A number of keys that the store cannot list in one call, if it has such a limit."""
+    """A key count that exceeds the store's page size for listings, if it has one."""
 
     timeout_s = 60.0
-    """The deadline of a case."""
+    """The timeout of each test case, in seconds."""
 
     @abstractmethod
     def open_store(self) -> AbstractAsyncContextManager[Store]:
         """Return a context manager that opens a store, and closes it at the end."""
 
     async def compact(self, store: Store, revision: int) -> None:  # noqa: ARG002 - for overriding methods
-        """Make the store forget all changes before a revision. Without it, cases about compaction are skipped."""
+        """Compact the store's history before a revision.
+
+        Unless this is overridden, the cases about compaction are skipped.
+        """
         raise SkipTest("this store's history cannot be compacted")
 
     def run_case(self, case: Coroutine[Any, Any, None]) -> None:
-        """Run a case on a new event loop. Override it for a store that needs another kind of loop."""
+        """Run a test case on a new event loop. Override this for a store that needs another kind of loop."""
         asyncio.run(case)
 
     @cached_property
     def prefix(self) -> str:
-        """The beginning of this case's keys. The store may have others, but they must not change during the case."""
+        """The unique prefix of this test case's keys.
+
+        The store may have other keys, but they must not change during the case.
+        """
         return f"contract/{uuid4().hex}/"
 
 
@@ -88,7 +100,7 @@ Harness = TypeVar("Harness", bound=StoreHarness)
 
 
 def as_test_case(method: Callable[[Harness], Coroutine[Any, Any, None]]) -> Callable[[Harness], None]:
-    """Turn a coroutine method into a case that any test runner can call."""
+    """Turn a coroutine method into a synchronous test method that any test runner can call."""
 
     @wraps(method)
     def run(self: Harness) -> None:
@@ -99,7 +111,7 @@ def as_test_case(method: Callable[[Harness], Coroutine[Any, Any, None]]) -> Call
 
 @contextmanager
 def expect_error(kind: type[BaseException]) -> Iterator[None]:
-    """Expect an error of this kind. A `StoreError` must have a message."""
+    """Assert that the block raises an error of this kind, and that a `StoreError` has a message."""
     caught: BaseException | None = None
     try:
         yield
@@ -111,7 +123,7 @@ def expect_error(kind: type[BaseException]) -> Iterator[None]:
 
 @asynccontextmanager
 async def open_watch(store: Store, prefix: str, *, from_revision: int) -> AsyncIterator[tuple[Watch, int]]:
-    """Watch until the block ends, after several tries if necessary. Yield the watch and its first revision."""
+    """Open a watch for the block, retrying if needed, and yield it with its first revision."""
     watch: Any = None
 
     async def establish() -> WatchBatch:
@@ -126,13 +138,13 @@ async def open_watch(store: Store, prefix: str, *, from_revision: int) -> AsyncI
 
 
 async def read_next_batch(watch: Watch, timeout_s: float = EVENT_TIMEOUT_S) -> WatchBatch:
-    """Return the next batch."""
+    """Return the next batch of changes from a watch, within a timeout."""
     async with asyncio.timeout(timeout_s):
         return await anext(watch)
 
 
 async def collect_events(watch: Watch, number: int) -> list[KeyValue | Deleted]:
-    """Return this number of changes, from any number of batches."""
+    """Read batches from a watch until they have at least `number` changes, and return those."""
     events: list[KeyValue | Deleted] = []
     while len(events) < number:
         events.extend((await read_next_batch(watch)).events)
@@ -152,7 +164,7 @@ async def retry_until_available(
 
 
 class KeysContract(StoreHarness):
-    """The promises about keys and transactions; see `StoreContract`."""
+    """The contract tests for a store's keys and transactions. See `StoreContract`."""
 
     @as_test_case
     async def test__put__is_listed_with_its_revisions(self) -> None:
@@ -342,7 +354,7 @@ class KeysContract(StoreHarness):
 
 
 class WatchesContract(StoreHarness):
-    """The promises about watches and leases; see `StoreContract`."""
+    """The contract tests for a store's watches and leases. See `StoreContract`."""
 
     @as_test_case
     async def test__watch__yields_the_past_and_then_the_present_in_order(self) -> None:
@@ -365,7 +377,10 @@ class WatchesContract(StoreHarness):
 
     @as_test_case
     async def test__watch__of_a_long_past__has_batches_that_can_be_resumed_from(self) -> None:
-        """The revision of a batch is that of its last change. etcd sends a long past a thousand revisions at a time."""
+        """Check that a watch can resume from each batch, whose revision is that of its last change.
+
+        etcd sends a long history a thousand revisions at a time.
+        """
         number = 2_500
         async with self.open_store() as store:
             start = await store.put(self.prefix, "")
@@ -523,13 +538,16 @@ class WatchesContract(StoreHarness):
             await store.close()
 
     async def _await_first_changes(self, store: Store, revision: int) -> None:
-        """Watch until the first changes. A store may report compaction before or after it confirms the watch."""
+        """Watch from a revision until the first changes arrive.
+
+        A store may report compaction before or after it confirms the watch.
+        """
         async with open_watch(store, self.prefix, from_revision=revision) as (watch, _):
             await read_next_batch(watch)
 
 
 class StoreContract(KeysContract, WatchesContract):
-    """All promises about keys, transactions, watches and leases.
+    """All contract tests for a store's keys, transactions, watches and leases.
 
     Derive a class that opens your store:
 

@@ -1,4 +1,4 @@
-"""Messages between actors, hosts and programs: Thespian with sealed frames over TCP.
+"""Transports messages between actors, hosts and programs, using Thespian with sealed frames over TCP.
 
 `thespian_patches` has our changes to Thespian, `sealing` the seal, `cookie` the key, and `convention` the hosts.
 """
@@ -10,7 +10,7 @@ from importlib import import_module
 
 
 def _import_without_name_lookups() -> None:
-    """Import the module of Thespian that looks up this machine's names and addresses when it is imported.
+    """Import Thespian's `IPBase` module without the DNS lookups that it makes at import time.
 
     The project does not need them, and a name server that does not answer must not block a command.
     """

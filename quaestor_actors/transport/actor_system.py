@@ -1,4 +1,4 @@
-"""Start an actor system, or attach to a running one, and talk to its actors from outside."""
+"""Starts an actor system or attaches to a running one, and exchanges messages with its actors as a client."""
 
 from __future__ import annotations
 
@@ -22,27 +22,30 @@ from quaestor_actors.transport import convention
 from quaestor_actors.transport.transport import SealedTCPTransport
 
 ADMIN_ANSWER_TIMEOUT = timedelta(seconds=10)
-"""How long the administrator may take to answer on a busy machine."""
+"""The time that Thespian's administrator process may take to answer on a busy machine."""
 
 ADMIN_POLL_INTERVAL = timedelta(seconds=2)
-"""The time after which a process gives up if all its connections were closed without an answer."""
+"""The interval at which a client checks whether the administrator closed all its connections unanswered.
+
+If so, the client gives up.
+"""
 
 
 class SealedTCPBase(multiprocTCPBase.ActorSystemBase):  # type: ignore[misc]  # Thespian has no type information
-    """Thespian's multiprocTCPBase on the hardened transport."""
+    """Thespian's `multiprocTCPBase` system base, using `SealedTCPTransport`."""
 
     transportType = SealedTCPTransport  # noqa: N815 - Thespian's name
 
 
 class ConnectionRejectedError(NotRunningError):
-    """An actor system has closed a connection without an answer: it has another cookie, or is just ending."""
+    """An actor system closed a connection without answering, because it has another cookie or is stopping."""
 
 
 class AttachedBase(SealedTCPBase):
     """The system base for a process that talks to a running actor system, and never starts one."""
 
     def __init__(self, system: Any) -> None:
-        """Attach, or raise NotRunningError and leave nothing open."""
+        """Attach to the running actor system, or raise NotRunningError and leave nothing open."""
         try:
             super().__init__(system)
         except NotRunningError:
@@ -50,11 +53,11 @@ class AttachedBase(SealedTCPBase):
             raise
 
     def _startAdmin(self, *_: Any) -> None:  # noqa: N802 - Thespian's name
-        """Raise NotRunningError. Stock Thespian starts a system wherever none answers."""
+        """Raise NotRunningError instead of starting a new actor system, as stock Thespian would."""
         raise NotRunningError("the cluster's actor system has ended")
 
     def _verifyAdminRunning(self) -> bool:  # noqa: N802 - Thespian's name
-        """Return True when the administrator answers; give up when it does not, or refuses this process."""
+        """Return True when the administrator answers, and raise if it is silent or rejects this process."""
         sending = self._tx_to_admin(QueryExists())
         for _ in range(ADMIN_ANSWER_TIMEOUT // ADMIN_POLL_INTERVAL):
             answer = getattr(self._run_transport(ADMIN_POLL_INTERVAL), "message", None)
@@ -63,7 +66,7 @@ class AttachedBase(SealedTCPBase):
             if answer is not None or sending.failed or self.transport.is_turned_away:
                 break
             if not self.transport.has_pending_message(self.adminAddr):
-                # The administrator may have ended before it answered. Then the next question fails.
+                # The administrator may have ended before it answered. Then the next request fails.
                 sending = self._tx_to_admin(QueryExists())
         if self.transport.is_turned_away:
             raise ConnectionRejectedError(
@@ -78,7 +81,7 @@ def _build_capabilities(admin_port: int) -> Capabilities:
 
 
 def start_system(admin_port: int, *, peers: tuple[str, ...] = (), host: str = "") -> ActorSystem:
-    """Start an actor system on the address in the settings; it outlives this process.
+    """Start an actor system that outlives this process, on the address in the network settings.
 
     Args:
         admin_port: The port of its administrator.
@@ -100,7 +103,7 @@ def start_system(admin_port: int, *, peers: tuple[str, ...] = (), host: str = ""
 
 
 def attach(admin_port: int) -> ActorSystem:
-    """Return access to a running actor system.
+    """Attach to a running actor system, and return a handle to it.
 
     Raises:
         NotRunningError: no system runs on this port, or it has another cookie.
@@ -118,17 +121,17 @@ class ReadyFds:
 
 
 class ActorSystemConnection:
-    """This process's own endpoint of an actor system. For one thread.
+    """This process's own connection to an actor system, for use by one thread.
 
     It can sleep on messages and file descriptors at once.
     """
 
     def __init__(self, system: ActorSystem) -> None:
-        """Use the endpoint of a system that this process has started, or is attached to."""
+        """Wrap an actor system that this process has started or attached to."""
         self._base = system._systemBase  # noqa: SLF001 - Thespian's public calls cannot watch descriptors
 
     def send(self, address: ActorAddress, message: object) -> None:
-        """Send a message; return when it was delivered, or after `thespian_patches.OPERATION_TIMEOUT` at the latest.
+        """Send a message, and wait until it is delivered or `thespian_patches.OPERATION_TIMEOUT` has passed.
 
         An actor that hangs gets the message when it continues. `receive` sends pending messages while it waits.
 
@@ -155,7 +158,7 @@ class ActorSystemConnection:
 
     @property
     def is_admin_send_pending(self) -> bool:
-        """Whether a message to the administrator is still under way."""
+        """Whether a message to the actor system's administrator is still being sent."""
         return bool(self._base.transport.has_pending_message(self._base.adminAddr))
 
     def create_actor(self, actor_class: type) -> ActorAddress:
@@ -170,7 +173,10 @@ class ActorSystemConnection:
             raise NotRunningError(f"the actor system did not create {actor_class.__name__}: {error}") from error
 
     def receive(self, timeout_s: float | None, *, watch_fds: Iterable[int] = ()) -> Any:
-        """Return the next message, or ReadyFds, or None when the time is over (None: wait for ever)."""
+        """Return the next message, `ReadyFds` if a watched descriptor is readable, or None on timeout.
+
+        If `timeout_s` is None, there is no timeout.
+        """
         deadline = None if timeout_s is None else time.monotonic() + timeout_s
         self._base.transport.set_watch(list(watch_fds))
         try:
@@ -193,7 +199,7 @@ class ActorSystemConnection:
                 return None
 
     def ask(self, address: ActorAddress, message: object, *, timeout_s: float, match: Callable[[Any], bool]) -> Any:
-        """Send a message and return the first answer that matches, or None when the time is over."""
+        """Send a message, and return the first reply that satisfies `match`, or None on timeout."""
         deadline = time.monotonic() + timeout_s
         self.send(address, message)
         while (remaining := deadline - time.monotonic()) > 0:
@@ -208,7 +214,7 @@ class ActorSystemConnection:
         return SealedTCPTransport.getAddressFromString(text)
 
     def close(self) -> None:
-        """Close the endpoint."""
+        """Close this process's connection to the actor system."""
         self._base.transport.close()
 
 

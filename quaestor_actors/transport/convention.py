@@ -1,4 +1,4 @@
-"""Thespian's convention without a leader: every host registers with every other host, and no host is special.
+"""A leaderless version of Thespian's convention (its multi-host membership): each host registers with all others.
 
 A stock convention has one leader, and its members know each other only through the leader. With several possible
 leaders the members change sides as leaders come and go. Here each administrator treats the others as its members. It
@@ -23,22 +23,27 @@ from quaestor_actors.core import wire_message
 from quaestor_actors.core.hosts.membership import FAREWELL_CAPABILITY, HOST_CAPABILITY, REFUSAL_CAPABILITY, Capabilities
 
 PEERS_CAPABILITY = "Quaestor Peers"
-"""The capability with the administrators of the other hosts, each as `host:port`."""
+"""The name of the Thespian capability that lists the other hosts' administrators as `host:port`."""
 
 START_ID_CAPABILITY = "Quaestor Start"
-"""The capability that differs between two starts of the same host."""
+"""The name of the Thespian capability whose value differs between two starts of the same host."""
 
 HEARTBEAT_INTERVAL = timedelta(seconds=0.5)
 """The interval at which each host sends a heartbeat (a registration) to every other host."""
 
 HEARTBEAT_TIMEOUT = timedelta(seconds=1.6)
-"""The silence after which a host is lost: three missing heartbeats, and a tenth of a second.
+"""The time without heartbeats after which a host counts as lost.
+
+It is three heartbeat intervals and a tenth of a second.
 
 All hosts must know of a loss within two seconds. This leaves 0.4 s for a busy machine.
 """
 
 STALL_THRESHOLD_S = 0.25
-"""The lateness of a check that shows that the administrator stalled, and has not read the latest heartbeats."""
+"""The seconds by which a heartbeat check must be late to show that this host's administrator has stalled.
+
+A stalled administrator has not read the latest heartbeats.
+"""
 
 STALL_GRACE_PERIOD = 2 * HEARTBEAT_INTERVAL
 """The extra time that silent hosts get after this host has stalled: two heartbeats.
@@ -47,14 +52,14 @@ Their heartbeats may be late, too: the cause that stopped this host may have sto
 """
 
 REFUSAL_THRESHOLD = 3
-"""The number of rejected heartbeats in a row that shows that a host refuses this one.
+"""The number of consecutive rejected heartbeats after which another host counts as refusing this host.
 
 A host that is stopping may reject a single one.
 """
 
 
 class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian has no type information
-    """The other hosts as one administrator knows them. This class replaces Thespian's own.
+    """Tracks which other hosts are alive, in place of Thespian's own convention state.
 
     Its methods return the messages to send.
     """
@@ -73,7 +78,7 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
         """The updates about refusals that the handlers have not received yet."""
 
     def isConventionLeader(self) -> bool:  # noqa: N802 - Thespian's name
-        """Return True: no other host leads this administrator."""
+        """Return True, because every host acts as its own convention leader."""
         return True
 
     def setup_convention(self, activation: bool = False) -> list[TransmitIntent]:  # noqa: FBT001, FBT002 - Thespian's signature
@@ -86,7 +91,7 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
         ]
 
     def got_convention_register(self, message: ConventionRegister) -> list[Any]:
-        """Handle a heartbeat; answer at once if its sender does not know us yet."""
+        """Handle another host's heartbeat, and answer at once if that host does not know this one yet."""
         peer, answers = message.adminAddress, []
         if peer not in self._peer_addresses:
             # The other host's configuration has this host, but ours does not have the other one.
@@ -111,7 +116,7 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
         return answers
 
     def got_convention_deregister(self, message: ConventionDeRegister) -> list[Any]:
-        """Handle a host's deregistration, and flag it as a farewell for the handlers."""
+        """Handle a host's deregistration, and tell the registered handlers that it left on purpose."""
         known = self._conventionMembers.find(message.adminAddress)
         if known is not None:
             known.remoteCapabilities = {**known.remoteCapabilities, FAREWELL_CAPABILITY: True}
@@ -143,7 +148,7 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
         return min([self._conventionRegistration.view(now), *ends])
 
     def exit_convention(self) -> list[TransmitIntent]:
-        """Send a farewell to all known hosts."""
+        """Send a deregistration to all known hosts."""
         farewell = ConventionDeRegister(self.myAddress)
         known = [member.remoteAddress for member in self._conventionMembers.values()]
         return [TransmitIntent(peer, farewell, maxPeriod=HEARTBEAT_INTERVAL) for peer in known]
@@ -154,7 +159,11 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
         return TransmitIntent(peer, message, self._count_refusal, self._count_refusal, maxPeriod=HEARTBEAT_INTERVAL)
 
     def _count_refusal(self, result: Any, heartbeat: TransmitIntent) -> None:
-        """Report each heartbeat that a host refuses, as a handler may be new, and the first one after the refusals."""
+        """Count a host's consecutive rejected heartbeats, and queue an update for the handlers if it refuses us.
+
+        Each further rejection is reported, because a handler may be new. So is the first heartbeat after the
+        rejections.
+        """
         peer = heartbeat.targetAddr
         before = self._refusal_counts.get(str(peer), 0)
         is_turned_away = result != SendStatus.Sent and getattr(heartbeat, "is_turned_away", False)
@@ -166,7 +175,7 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
 
 
 def build_capabilities(*, peers: tuple[str, ...], start_id: str, host: str) -> Capabilities:
-    """Return the capabilities that an administrator needs for a convention.
+    """Return the Thespian capabilities that an administrator needs to connect to the other hosts.
 
     Args:
         peers: The administrators of the other hosts, each as `host:port`.

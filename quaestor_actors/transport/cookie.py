@@ -1,4 +1,7 @@
-"""The cluster's cookie: the secret key to its actors. It is in a private file or in the environment, never in argv."""
+"""Loads and creates the cluster's cookie, the secret key to its actors.
+
+The cookie is in a private file or in the environment, never in argv.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ _NO_SPACE_ERRNOS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 
 
 def load_or_create_cookie(path: Path) -> bytes:
-    """Return the cookie; create a random one if there is neither a file nor the variable.
+    """Return the cookie, creating a random one if neither its file nor its environment variable exists.
 
     A file with an incomplete cookie counts as missing: a disk was full, or the machine lost its power. As soon as a
     process can have read a complete cookie, the file does not change any more, however many processes call this
@@ -54,7 +57,7 @@ def _is_complete(path: Path) -> bool:
 
 
 def _replace_incomplete_file(path: Path, cookie: bytes) -> None:
-    """Replace an incomplete or missing file, unless another process has just done so."""
+    """Write the cookie over an incomplete or missing file, unless another process has just done so."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
     with os.fdopen(descriptor, "rb") as torn:
         # Another process may have replaced the file while this one waited for the lock.

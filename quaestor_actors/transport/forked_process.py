@@ -1,4 +1,4 @@
-"""The first steps of a freshly forked process of the actor system: what it closes, and with which process it ends."""
+"""Sets up a freshly forked actor process: closes inherited descriptors, and ties its life to its parent's."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from quaestor_actors.util.atomic_file import write_atomically
 
 
 def set_up_process(settings: NetworkSettings, *, is_admin: bool) -> None:
-    """Prepare this process to be an actor, or else the administrator."""
+    """Prepare this freshly forked process to run an actor or Thespian's administrator."""
     # The child does not need the parent's descriptors: endpoints, pidfds, locked files. An inherited listening socket
     # would keep its port taken after its owner's death.
     os.closerange(3, os.sysconf("SC_OPEN_MAX"))
@@ -39,7 +39,7 @@ def _write_pid(path: Path) -> None:
     try:
         write_atomically(path, f"{os.getpid()} {read_start_ticks(os.getpid())}")
     except OSError as error:
-        # Only the successor of a killed launcher needs the file; members without supervisors would be worse.
+        # Only the launcher that follows a killed one needs the file. Members without supervisors would be worse.
         logging.getLogger("transport").warning("cannot write %s: %s", path, error.strerror or error)
 
 

@@ -1,4 +1,7 @@
-"""Sealed frames in a TCP stream: a decimal length, `>`, and that many bytes. Anything else is refused at once."""
+"""Splits a TCP stream into sealed frames, each a decimal length, `>`, and that many bytes.
+
+Anything else is refused at once.
+"""
 
 from __future__ import annotations
 
@@ -23,15 +26,18 @@ def to_wire(frame: bytes) -> bytes:
 
 
 def from_wire(wire: bytes) -> bytes:
-    """Return the frame of a complete `to_wire` result."""
+    """Return the frame inside a complete `to_wire` result, without its length prefix."""
     return wire[wire.index(b">") + 1 :]
 
 
 class FrameBuffer:
-    """Collects one frame from a stream. It has the interface of Thespian's ReceiveBuffer, but never deserialises."""
+    """A buffer that collects one frame from a TCP stream.
+
+    It has the interface of Thespian's ReceiveBuffer, but never deserialises.
+    """
 
     def __init__(self, _deserialize: object = None) -> None:
-        """Begin empty. The argument is what Thespian passes to its own class."""
+        """Create an empty buffer, ignoring the deserialiser that Thespian passes."""
         self._header = bytearray()
         self._body = bytearray()
         self._size: int | None = None
@@ -80,9 +86,9 @@ class FrameBuffer:
         return self._size is not None and len(self._body) == self._size
 
     def removeExtra(self) -> None:  # noqa: N802 - Thespian's name
-        """Discard the bytes behind the frame."""
+        """Discard the bytes that follow the frame."""
         self._trailing_bytes = b""
 
     def completed(self) -> tuple[bytes, bytes] | None:
-        """Return the sealed frame and the bytes behind it; None while the frame is not complete."""
+        """Return the sealed frame and the bytes that follow it, or None if the frame is incomplete."""
         return (bytes(self._body), self._trailing_bytes) if self.isDone() else None

@@ -1,4 +1,4 @@
-"""How this host takes part in its cluster: address, ports and cookie of its actors, alone or with other hosts."""
+"""The network address, ports and cookie with which this host's actors take part in the cluster."""
 
 from __future__ import annotations
 
@@ -16,7 +16,9 @@ from quaestor_actors.transport.settings import LOOPBACK, Interface
 from quaestor_actors.util import ports, running_code
 
 MAX_HOST_CLOCK_SKEW_S = 10.0
-"""How far the clocks of two hosts may be apart. NTP keeps them within milliseconds.
+"""The maximum difference between the clocks of two hosts, in seconds.
+
+NTP keeps them within milliseconds.
 
 An attacker can replay a recorded frame only to an endpoint on the same address and port that has started since, and
 only within this time.
@@ -27,19 +29,25 @@ COOKIE_FILE_NAME = "cookie"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostEndpoint:
-    """The endpoint of one host."""
+    """The name, network interface, port and cookie file of one host's actor system."""
 
     name: str = ""
-    """The host's name; empty if it is the only host."""
+    """The host's name, or an empty string if it is the only host."""
     configured_as: str = ""
-    """The host's name, also if it is the only host; empty if the configuration names no hosts."""
+    """The host's name in the configuration, even if it is the only host.
+
+    It is empty if the configuration names no hosts.
+    """
     interface: Interface = field(default_factory=Interface)
     admin_port: int | None = None
-    """The administrator's port; None: any free port."""
+    """The port of Thespian's administrator process, or None for any free port."""
     peers: tuple[str, ...] = ()
-    """The administrators of the other hosts, each as `host:port`."""
+    """The addresses of the other hosts' Thespian administrators, each as `host:port`."""
     cookie_file: str | None = None
-    """The cookie's path; None: the cookie is in the environment, or in a file that a single host creates itself."""
+    """The path of the configured cookie file, or None if there is none.
+
+    The cookie is then in the environment, or in a file that a single host creates itself.
+    """
 
     @property
     def creates_cookie(self) -> bool:
@@ -47,7 +55,7 @@ class HostEndpoint:
         return not self.peers and COOKIE_VARIABLE not in os.environ
 
     def obtain_cookie(self, directory: Path) -> bytes:
-        """Return the cookie. A cookie that other hosts must have, too, is never created here.
+        """Load the cluster's cookie, or create it if this is the only host.
 
         Args:
             directory: the cluster's runtime directory.

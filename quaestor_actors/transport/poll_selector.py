@@ -1,4 +1,4 @@
-"""A faster replacement for the standard module `selectors`, with as much of it as Thespian's transport uses.
+"""A faster replacement for the part of the standard module `selectors` that Thespian's transport uses.
 
 Stock Thespian creates a selector for each message, and registers every descriptor in it. That costs a supervisor of
 hundreds of actors more than handling the message. This one waits for all descriptors with one system call.
@@ -17,13 +17,13 @@ EVENT_WRITE = 2
 
 
 class Key(NamedTuple):
-    """A registered descriptor."""
+    """A registered file descriptor, like `selectors.SelectorKey`."""
 
     fd: int
 
 
 class DefaultSelector:
-    """Waits once for many descriptors."""
+    """A single-use selector that waits for many file descriptors with one `poll` call."""
 
     def __init__(self) -> None:
         """Begin without descriptors."""
@@ -31,12 +31,14 @@ class DefaultSelector:
         self._events: dict[int, int] = {}
 
     def register(self, descriptor: int, event: int) -> None:
-        """Add a descriptor to wait for until it is readable, or writable."""
+        """Register a descriptor to be watched for readability or writability."""
         self._poll.register(descriptor, select.POLLIN if event == EVENT_READ else select.POLLOUT)
         self._events[descriptor] = event
 
     def select(self, timeout_s: float | None) -> list[tuple[Key, int]]:
-        """Return the descriptors that are ready, or have ended, within a time; None: wait for ever.
+        """Wait up to `timeout_s`, and return the descriptors that are ready or whose other end is closed.
+
+        If `timeout_s` is None, there is no timeout.
 
         Raises:
             OSError: one of the descriptors is closed.

@@ -1,4 +1,4 @@
-"""The clusters that run on this machine: find one, its address and its cookie."""
+"""Finds the clusters that run on this machine, with their addresses and cookies."""
 
 from __future__ import annotations
 
@@ -62,7 +62,10 @@ def get_owner_name(path: Path) -> str:
 
 
 def _describe_unreadable_clusters(base: Path, name: str | None) -> str:
-    """Return the part of a message about clusters that this user cannot read; they may run or not."""
+    """Return the part of an error message that lists the clusters that this user cannot read.
+
+    These clusters may or may not be running.
+    """
     closed = (
         [each for each in _filter_by_name(base.iterdir(), name) if each.is_dir() and not is_readable(each)]
         if base.is_dir()
@@ -98,7 +101,7 @@ def find_cluster(base: Path, name: str | None) -> Path:
 def _describe_no_running_cluster(
     base: Path, name: str | None, orphans: Mapping[str, Mapping[int, str]], *, remedy: str = ""
 ) -> str:
-    """Return the message that no cluster runs here, with the members that clusters have left."""
+    """Return the error message that no cluster runs here, listing any orphaned members."""
     from quaestor_actors.core.diagnosis.problems import describe_leftover_members  # noqa: PLC0415 - only this error message needs it
 
     what = "no cluster is running" if name is None else f"no cluster {name!r} is running"
@@ -109,7 +112,7 @@ def _describe_no_running_cluster(
 
 
 def format_command(command: str, base: Path, name: str) -> str:
-    """Return the command line of a subcommand for a cluster, with the cluster's name if others run, too."""
+    """Return a `quaestor` command line for a cluster, with `--cluster` if other clusters run too."""
     try:
         running = {directory.name for directory in list_running_clusters(base)}
     except OperationError:
@@ -129,7 +132,10 @@ def format_launch_command(directory: Path) -> str:
 
 
 def find_standalone_balancer(directory: Path) -> Path | None:
-    """Return the runtime directory of the only standalone balancer next to a cluster; None: not exactly one runs."""
+    """Return the runtime directory of the standalone balancer, or None unless exactly one runs.
+
+    It is searched for in the base directory of the given cluster.
+    """
     found = [each for each in list_running_clusters(directory.parent) if STANDALONE_BALANCER_NAME.fullmatch(each.name)]
     return found[0] if len(found) == 1 else None
 
@@ -141,14 +147,14 @@ def is_alive(directory: Path) -> bool:
 
 
 def find_orphans_of_cluster(environ: Mapping[str, str], name: str) -> dict[int, str] | None:
-    """Return the members that outlive their cluster, by pid; None: the cluster is still running."""
+    """Return a cluster's orphaned members by pid, or None if the cluster is still running."""
     if any(is_alive(place / name) for place in _list_base_directories(environ)):
         return None
     return find_orphans(environ, name).get(name, {})
 
 
 def find_orphans(environ: Mapping[str, str], name: str | None) -> dict[str, dict[int, str]]:
-    """Return the members that run without their cluster, by its name and their pids.
+    """Return the members that run without their cluster, by cluster name and pid.
 
     Args:
         environ: the environment of a command, which names the directory of the running clusters.
@@ -161,7 +167,7 @@ def find_orphans(environ: Mapping[str, str], name: str | None) -> dict[str, dict
 
 
 def find_orphans_by_directory(environ: Mapping[str, str], name: str | None) -> dict[Path, dict[int, str]]:
-    """Return the members that run without their cluster, by its runtime directory and their pids."""
+    """Return the members that run without their cluster, by the cluster's runtime directory and pid."""
     return {
         place / cluster: members
         for place in _list_base_directories(environ)
@@ -185,7 +191,10 @@ def _list_base_directories(environ: Mapping[str, str]) -> tuple[Path, ...]:
 
 
 def find_orphans_under(base: Path) -> dict[str, dict[int, str]]:
-    """Return the members that run without their cluster, by its name and their pids, in the order of their names."""
+    """Return the orphaned members of the clusters in a base directory, by cluster name and pid.
+
+    Clusters and members are sorted by name.
+    """
     # Not needed to find a running cluster.
     from quaestor_actors.adapters.members import environment_tags  # noqa: PLC0415 - see above
     from quaestor_actors.core.hosts.selector import build_member_sort_key  # noqa: PLC0415 - see above
@@ -223,7 +232,9 @@ def find_own_cluster(environ: Mapping[str, str], name: str | None) -> Path:
 
 
 def find_live_cluster(environ: Mapping[str, str], name: str | None) -> Path:
-    """Return the runtime directory of the named or default cluster, also if it starts, hangs, or has lost it.
+    """Return the runtime directory of the named or default cluster, even if that cluster does not answer.
+
+    The cluster may be starting or hanging, or may have lost its directory.
 
     Raises:
         NotRunningError: neither its launcher nor its actor system lives.
@@ -269,7 +280,10 @@ class UnreachableCluster:
 
 
 def find_unreachable_clusters(base: Path, name: str | None = None) -> list[UnreachableCluster]:
-    """Return the clusters, or the named one, whose directory was removed or cannot be written, and is not restored."""
+    """Return the running clusters whose runtime directory is missing or unwritable, and is not restored.
+
+    If `name` is given, only that cluster is considered.
+    """
     give_up_at = time.monotonic() + RESTORE_TIMEOUT_S
     while (lost := _find_unrecorded_systems(base, name)) and time.monotonic() < give_up_at:
         time.sleep(POLL_INTERVAL_S)

@@ -1,4 +1,6 @@
-"""The seal of frames: AES-GCM with a key from the cluster's cookie. Receivers unpickle only sealed frames.
+"""Seals frames by encrypting and authenticating them with AES-GCM and a key from the cluster's cookie.
+
+Receivers unpickle only sealed frames.
 
 A sealed frame is a version byte, a 12-byte random nonce, and the ciphertext with its tag. Inside are the kind, the
 sender, the sender's counter, the time, and the payload. The seal also authenticates the destination, so a frame that
@@ -34,13 +36,22 @@ _HEADER = struct.Struct(f">B{SENDER_BYTES}sQd")
 OVERHEAD_BYTES = len(VERSION) + NONCE_BYTES + _HEADER.size + TAG_BYTES
 
 MAX_AGE_S = 330.0
-"""The age above which a frame is refused. Thespian sends the same bytes again for up to five minutes."""
+"""The age in seconds above which a frame is refused.
+
+Thespian resends the same bytes for up to five minutes.
+"""
 
 CLOCK_SKEW_S = 1.0
-"""How far a sender's clock may be ahead, and how long before a receiver's start a frame may have been sealed."""
+"""The default tolerance, in seconds, for differences between a sender's and a receiver's clock.
+
+A sender's clock may be this far ahead, and a frame may have been sealed this long before the receiver started.
+"""
 
 REPLAY_WINDOW = 4096
-"""The number of a sender's latest frames that a receiver distinguishes. An older frame counts as seen."""
+"""The number of a sender's latest frames that a receiver tracks to detect replays.
+
+An older frame counts as already received.
+"""
 
 MAX_SENDERS = 4096
 """The number of senders that a receiver remembers. Beyond that, it forgets the one that was silent longest."""
@@ -54,11 +65,14 @@ class FrameKind(IntEnum):
 
     DATA = 1
     ACK = 2
-    """The payload is the tag of an accepted frame."""
+    """An acknowledgement, whose payload is the authentication tag of the accepted frame."""
     NAK = 3
-    """The payload is the tag of a genuine frame that could not be unpickled."""
+    """A negative acknowledgement, whose payload is the tag of an authentic frame that could not be unpickled."""
     LATE = 4
-    """The payload is the tag of a genuine frame that is not fresh by the receiver's clock. The time is that clock's."""
+    """The answer to an authentic frame whose timestamp is too old or too new by the receiver's clock.
+
+    Its payload is that frame's tag, and its time is that of the receiver's clock.
+    """
 
 
 _KINDS = frozenset(FrameKind)
@@ -66,46 +80,55 @@ _KINDS = frozenset(FrameKind)
 
 @dataclass(frozen=True, slots=True)
 class OpenedFrame:
-    """A genuine frame's content."""
+    """The decrypted content of an authentic frame."""
 
     kind: FrameKind
     payload: bytes
     tag: bytes
     """The authentication tag, which identifies the frame in an answer."""
     sealed_at: float
-    """The receiver's time, as the sender estimated it."""
+    """The time at which the frame was sealed, by the sender's estimate of the receiver's clock."""
     is_duplicate: bool
-    """Whether the frame was accepted before, and the answer was lost. The message must not be delivered twice."""
+    """Whether the frame was accepted before and was resent because the answer was lost.
+
+    The message must not be delivered twice.
+    """
 
 
 class RejectedFrameError(Exception):
-    """The frame is not genuine, not for this receiver, or too old. The text has the reason, and never the content."""
+    """A frame is not authentic, is meant for another receiver, or is too old.
+
+    The error's text has the reason, and never the frame's content.
+    """
 
 
 class LateFrameError(RejectedFrameError):
-    """The frame is genuine, and not fresh by this receiver's clock."""
+    """A frame is authentic, but its timestamp is too old or too new by this receiver's clock."""
 
     def __init__(self, payload: bytes, tag: bytes) -> None:
-        """Take the payload, which has the sender's name, and the tag, which identifies the frame in the answer."""
+        """Store the late frame's payload and authentication tag.
+
+        The payload has the sender's name, and the tag identifies the frame in the answer.
+        """
         super().__init__("it is too old, from before the start of this endpoint, or from the future")
         self.payload = payload
         self.tag = tag
 
 
 class EpochClock:
-    """Seconds since the epoch that never go back: the wall clock, until it is set back.
+    """A clock of seconds since the epoch that follows the wall clock, but never goes backwards.
 
     A forked process inherits this clock from its parent. So the actors of a tree agree, even if the wall clock is set.
     """
 
     def __init__(self, wall: Callable[[], float] = time.time, boot: Callable[[], float] = read_boot_clock) -> None:
-        """Begin with the wall clock."""
+        """Start at the current wall-clock time."""
         self._wall_clock = wall
         self._boot_clock = boot
         self._booted_at = wall() - boot()
 
     def __call__(self) -> float:
-        """Return the time."""
+        """Return the current time in seconds since the epoch."""
         self._booted_at = max(self._booted_at, self._wall_clock() - self._boot_clock())
         return self._booted_at + self._boot_clock()
 
@@ -114,7 +137,10 @@ _epoch_clock = EpochClock()
 
 
 class _ReplayWindow:
-    """The accepted counters of one sender: the highest, and a bit for each of the last `REPLAY_WINDOW`."""
+    """A sliding window of the frame counters accepted from one sender, for detecting replayed frames.
+
+    It holds the highest counter, and a bit for each of the last `REPLAY_WINDOW` counters.
+    """
 
     __slots__ = ("bits", "highest", "last_received_at")
 
@@ -124,7 +150,7 @@ class _ReplayWindow:
         self.last_received_at = now
 
     def record_counter(self, counter: int) -> bool:
-        """Record a counter; return whether it is new."""
+        """Record a frame's counter, and return whether it has not been seen before."""
         if counter > self.highest:
             # A sender counts its frames for all receivers, so a new receiver may get a counter in the millions.
             ahead = min(counter - self.highest, REPLAY_WINDOW)
@@ -139,12 +165,18 @@ class _ReplayWindow:
 
 
 class Sealer:
-    """Seals the frames that one endpoint sends, and opens those that it receives. Create it after the fork."""
+    """Encrypts the frames that one endpoint sends, and decrypts and verifies those that it receives.
+
+    Create it after the fork.
+    """
 
     def __init__(
         self, cookie: bytes, clock: Callable[[], float] = _epoch_clock, *, clock_skew_s: float = CLOCK_SKEW_S
     ) -> None:
-        """Derive the key. The clock returns seconds since the epoch: most senders agree on them from the start."""
+        """Derive the encryption key from the cookie.
+
+        `clock` returns seconds since the epoch, on which most senders agree from the start.
+        """
         key = HKDF(algorithm=SHA256(), length=32, salt=None, info=b"quaestor-actors frame key 1").derive(cookie)
         self._cipher = AESGCM(key)
         self._clock = clock
@@ -154,16 +186,16 @@ class Sealer:
         self._counter = 0
         self._windows_by_sender: OrderedDict[bytes, _ReplayWindow] = OrderedDict()
         self._clock_offsets: dict[bytes, float] = {}
-        """How far the clocks of some destinations are ahead of this process's clock."""
+        """The seconds by which each known destination's clock is ahead of this process's clock."""
 
     def seal(self, kind: FrameKind, payload: bytes, destination: bytes, *, at: float | None = None) -> bytes:
-        """Return a frame that only the destination accepts, and only once.
+        """Encrypt a payload into a frame that only the destination accepts, and only once.
 
         Args:
             kind: the kind of the payload.
             payload: the content.
             destination: the name of the receiving endpoint.
-            at: the time by the destination's clock; None: the estimate of this endpoint.
+            at: the time by the destination's clock, or None for the estimate of this endpoint.
         """
         self._counter += 1
         if at is None:
@@ -173,23 +205,23 @@ class Sealer:
         return b"".join((VERSION, nonce, self._cipher.encrypt(nonce, head + payload, destination)))
 
     def seal_answer(self, kind: FrameKind, opened: OpenedFrame, destination: bytes) -> bytes:
-        """Return an answer to the sender of a frame."""
+        """Return a sealed ACK or NAK frame for the sender of a received frame."""
         # The answer has the time of the frame, so it is fresh for the sender, whatever its clock shows.
         return self.seal(kind, opened.tag, destination, at=opened.sealed_at)
 
     def seal_late_answer(self, late: LateFrameError, destination: bytes) -> bytes:
-        """Return an answer to the sender of a late frame, with the time of this clock."""
+        """Return a sealed `LATE` frame that tells the sender of a late frame this endpoint's time."""
         return self.seal(FrameKind.LATE, late.tag, destination, at=self._clock())
 
     def learn_clock_offset(self, refusal: OpenedFrame, destination: bytes) -> None:
-        """Seal frames for this destination by its own clock from now on."""
+        """Store a destination's clock offset from its `LATE` answer, to timestamp later frames by its clock."""
         self._clock_offsets.pop(destination, None)
         if len(self._clock_offsets) >= MAX_CLOCK_OFFSETS:
             del self._clock_offsets[next(iter(self._clock_offsets))]
         self._clock_offsets[destination] = refusal.sealed_at - self._clock()
 
     def open(self, frame: bytes, own_name: bytes, *, awaited_tag: bytes | None = None) -> OpenedFrame:
-        """Return the content of a genuine frame that was sealed for `own_name`.
+        """Decrypt and verify a frame that was sealed for `own_name`, and return its content.
 
         Args:
             frame: the received frame.
@@ -234,7 +266,7 @@ class Sealer:
         return window.record_counter(counter)
 
     def _evict_silent_senders(self, now: float) -> None:
-        """Forget senders whose frames are all too old; if there are too many, also the one that was silent longest."""
+        """Forget the senders whose frames are all too old, and the least recent sender if there are too many."""
         while self._windows_by_sender:
             oldest = next(iter(self._windows_by_sender.values()))
             if len(self._windows_by_sender) < MAX_SENDERS and oldest.last_received_at > now - MAX_AGE_S - self._skew_s:

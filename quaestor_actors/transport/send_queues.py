@@ -1,4 +1,4 @@
-"""Queues that keep the order of messages: an endpoint sends to each target one message after the other.
+"""Per-target send queues that keep messages in order, by sending one message at a time to each target.
 
 The transport gets only the first message of each queue. Stock Thespian gives it all of them. Then the messages for one
 actor that hangs take all places, and no other actor gets any message.
@@ -11,24 +11,33 @@ from typing import Any
 
 
 class SendQueues:
-    """The unfinished messages of one endpoint, in a queue for each target. The first of a queue is being sent."""
+    """The unsent messages of one endpoint, in one queue per target.
+
+    The first message of each queue is being sent.
+    """
 
     def __init__(self) -> None:
         """Begin without messages."""
         self._queues: dict[Any, OrderedDict[Any, None]] = {}
         """The queue of each target. The inner dictionaries are ordered sets, oldest first."""
         self._targets: dict[Any, Any] = {}
-        """The target of each message when it came: the transport changes the target of messages to dead actors."""
+        """The original target of each queued message.
+
+        The transport changes the target of messages to dead actors.
+        """
 
     def add(self, intent: Any) -> bool:
-        """Append a message to the queue of its target; return True if it is the first: then send it now."""
+        """Append a message to its target's queue, and return whether it is first and must be sent now."""
         target = self._targets[intent] = _get_target_key(intent.targetAddr)
         queue = self._queues.setdefault(target, OrderedDict())
         queue[intent] = None
         return len(queue) == 1
 
     def remove(self, intent: Any) -> Any | None:
-        """Remove a finished message; return the next one to send, if the finished one was the first of its queue."""
+        """Remove a finished message, and return the next message to send to the same target, if any.
+
+        The result is None if the finished message was not the first of its queue.
+        """
         target = self._targets.pop(intent)
         queue = self._queues[target]
         was_first = next(iter(queue)) is intent
@@ -39,15 +48,15 @@ class SendQueues:
         return next(iter(queue)) if was_first else None
 
     def has_pending(self, address: Any) -> bool:
-        """Return whether a message to this target is unfinished."""
+        """Return whether a message to this address is queued or being sent."""
         return _get_target_key(address) in self._queues
 
     def list_waiting_for_target(self, address: Any) -> list[Any]:
-        """Return the messages to one target that wait behind the first of its queue."""
+        """Return the messages to one target that are queued behind the one being sent."""
         return list(self._queues.get(_get_target_key(address), ()))[1:]
 
     def list_waiting(self) -> list[Any]:
-        """Return all messages that wait for the first one of their queue."""
+        """Return the messages to all targets that are queued behind one being sent."""
         return [intent for queue in self._queues.values() if len(queue) > 1 for intent in list(queue)[1:]]
 
 

@@ -1,4 +1,4 @@
-"""The settings of all endpoints in this process and its forked children: cookie, address, titles, log.
+"""The global transport settings of this process and its forked children: cookie, address, titles and log.
 
 Thespian creates endpoints itself, in forked processes, and passes no arguments of ours. So the settings are global.
 """
@@ -25,21 +25,21 @@ class Interface:
 
     address: str = LOOPBACK
     networks: tuple[IPv4Network | IPv6Network, ...] = ()
-    """The networks that may connect; empty: every network."""
+    """The networks that may connect, or an empty tuple to allow all networks."""
     clock_skew_s: float = CLOCK_SKEW_S
-    """How far the clocks of different hosts may be apart."""
+    """The maximum difference between the clocks of different hosts, in seconds."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NetworkSettings:
-    """The arguments of `configure`."""
+    """The process-wide settings of the actor transport, as set by `configure`."""
 
     cookie: bytes
     title: str
     log_path: Path | None
     pid_path: Path | None
     launcher_pid: int | None
-    """The process with which the administrator exits; None: it outlives its launcher."""
+    """The pid of the launcher with which the administrator exits, or None if it outlives the launcher."""
     sign_in: Callable[[], bool] | None
     interface: Interface
 
@@ -57,7 +57,9 @@ def configure(
     sign_in: Callable[[], bool] | None = None,
     interface: Interface | None = None,
 ) -> None:
-    """Set the settings, once and before the first endpoint opens; forked actors inherit them.
+    """Set the process-wide transport settings, which forked actors inherit.
+
+    Call this once, before the first endpoint opens.
 
     Args:
         cookie: The key to this system's actors.
@@ -88,7 +90,7 @@ def configure(
 
 
 def get_settings() -> NetworkSettings:
-    """Return the settings.
+    """Return the process-wide transport settings.
 
     Raises:
         RuntimeError: `configure` was not called.

@@ -1,4 +1,4 @@
-"""Everything that is patched in Thespian's modules, because no subclass can replace it; each patch has its reason.
+"""Monkey patches for the parts of Thespian that no subclass can replace, each with its reason.
 
 `transport` applies the patches when it is imported. Two others are elsewhere: `convention.install` replaces Thespian's
 convention on clusters of several hosts, and this package's `__init__` imports Thespian without its name lookups.
@@ -22,16 +22,21 @@ from quaestor_actors.transport import poll_selector, settings
 from quaestor_actors.transport.frames import FrameBuffer
 
 OPERATION_TIMEOUT = timedelta(seconds=3)
-"""How long an administrator may take to start, to create an actor, and to shut down, and any actor to accept a message.
+"""The timeout for Thespian's basic operations, such as creating an actor or delivering a message.
 
-It takes milliseconds.
+It also limits the start and the shutdown of an administrator.
+
+These operations take milliseconds.
 """
 
 FRAME_TIMEOUT = timedelta(seconds=5)
-"""How long a frame may take to arrive."""
+"""The time within which a frame must arrive completely."""
 
 SHUTDOWN_DRAIN_TIMEOUT = timedelta(seconds=60)
-"""How long an actor that ends waits until its last messages are accepted. Its parent kills it if that is too long."""
+"""The time that an exiting actor waits for its last messages to be accepted.
+
+Its parent kills it if that takes too long.
+"""
 
 MAX_TARGETS = 500
 """The maximum number of actors to which an endpoint sends at the same time."""
@@ -70,7 +75,7 @@ def _patch_connections() -> None:
 
 
 def _patch_retries() -> None:
-    """Correct the times that an intent, a message on its way, reports to the run loop."""
+    """Patch the retry times that Thespian's `TransmitIntent`, an outgoing message, reports to the run loop."""
     stock_delay: Callable[[Any, float | None], timedelta] = TransmitIntent.delay
     stock_time_to_retry: Callable[[Any, bool], bool] = TransmitIntent.timeToRetry
 
@@ -110,7 +115,7 @@ def _identify_message(self: Any) -> str:
 
 
 def _continue_without_logger(_transport_class: Any, transport: Any, admin: Any, *_others: Any) -> None:
-    """Take the steps that stock Thespian takes once its logger process has connected."""
+    """Finish the administrator's start without the logger process that stock Thespian waits for."""
     # Only the administrator needs this module here, and has it since its fork. A command would load it for nothing.
     from quaestor_actors.actors.environment import log_to_stderr  # noqa: PLC0415
 

@@ -1,4 +1,6 @@
-"""Thespian's TCP transport, hardened: it binds one address, and unpickles only frames that were sealed with the cookie.
+"""A hardened version of Thespian's TCP transport.
+
+It binds one address, and unpickles only frames that were sealed with the cookie.
 
 The stock transport listens on all interfaces, unpickles every byte it gets, dies of a negative length and of a flood of
 half-open connections, and lets actors outlive their parents. `thespian_patches` has the differences that a subclass
@@ -37,7 +39,9 @@ MAX_UNFINISHED_CONNECTIONS = 64
 """The limit of connections that have not delivered a complete frame. Beyond it, the oldest is closed."""
 
 REMOTE_SEND_TIMEOUT = timedelta(seconds=3)
-"""How long a message to another host may take, and block later ones. On this host Thespian's five minutes apply.
+"""The time for which a message to another host may be pending and block later messages.
+
+On this host, Thespian's five minutes apply.
 
 The sender waits for an answer, and no longer than that. A host that is silent for that long is lost.
 """
@@ -45,17 +49,22 @@ The sender waits for an answer, and no longer than that. A host that is silent f
 REJECTION_LOG_INTERVAL_S = 1.0
 
 MAX_PEER_VERSIONS = 1000
-"""The number of other endpoints whose versions an endpoint remembers. All the rest get messages of version 1."""
+"""The maximum number of other endpoints whose protocol version an endpoint remembers.
+
+All other endpoints get messages of version 1.
+"""
 
 FIRST_RETRY_DELAY = timedelta(milliseconds=10)
-"""The delay before the first retry.
+"""The delay before the first retry of a failed send.
 
 Two peers that connect to each other at the same moment may both close their connections. All later messages to the same
 target wait, too.
 """
 
 RETRY_DELAY_STEP = timedelta(milliseconds=250)
-"""The unit of the later delays: twice this before the second retry, three times before the third, and so on.
+"""The step by which the delay grows between later retries of a failed send.
+
+The delay is twice this before the second retry, three times before the third, and so on.
 
 Stock gives up after 21 retries. So a peer that closes every connection, as in a flood of foreign ones, is tried for a
 minute.
@@ -81,7 +90,7 @@ def _format_endpoint_name(address: ActorAddress) -> bytes:
 
 
 class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian has no type information
-    """The transport of every endpoint: administrator, actors, and programs that talk to them from outside."""
+    """The TCP transport with sealed frames that the administrator, actors and client programs all use."""
 
     def __init__(self, kind: Any, *args: Any) -> None:
         """Open an endpoint, in the process that will use it. The arguments are Thespian's."""
@@ -93,22 +102,25 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
         self._own_host = own.interface.address
         self._rejection_logged_at = 0.0
         self._peer_versions: dict[bytes, int] = {}
-        """The newest version that other endpoints understand, by their names; the latest senders are last."""
+        """The newest protocol version that each other endpoint understands, by endpoint name.
+
+        The most recent senders are last.
+        """
         self._queues = SendQueues()
         self._next_intents: deque[Any] = deque()
-        """Messages that have just become the first of their queues."""
+        """The messages that have just reached the front of their send queues, and are to be sent next."""
         self.is_turned_away = False
-        """Whether a peer closed a connection without an answer, as it does if another cookie sealed the message."""
+        """Whether a peer has closed a connection without answering, as it does when the cookies differ."""
         self.run_time = ExpirationTimer(None)
         super().__init__(kind, *args)
         self._name = _format_endpoint_name(self.myAddress)
 
     def external_transport_clone(self) -> SealedTCPTransport:
-        """Return another endpoint of this process. Stock would return one of the stock class."""
+        """Return a new sealed endpoint for this process, where stock Thespian would return an unsealed one."""
         return SealedTCPTransport(stock.ExternalTransportCopy(), self._adminAddr, self.txOnly, False)  # noqa: FBT003 - Thespian's signature
 
     def close(self) -> None:
-        """Close every socket of this endpoint. Stock only drops them."""
+        """Close every socket of this endpoint, where stock Thespian only drops the references."""
         mine = getattr(self, "socket", None)
         idle = [each.socket for each in getattr(self, "_openSockets", {}).values()]
         sending = [getattr(each, "socket", None) for each in getattr(self, "_transmitIntents", {}).values()]
@@ -126,7 +138,7 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
         super().abort_run(drain)
 
     def serializer(self, intent: Any) -> bytes:
-        """Return a message as it is sent: pickled, sealed for its destination, framed."""
+        """Return the bytes to send for a message: pickled, sealed for its destination, and framed."""
         is_for_other_host = (
             bool(self._allowed_networks) and intent.targetAddr.addressDetails.sockname[0] != self._own_host
         )
@@ -190,7 +202,7 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
         return None
 
     def _receive_frame(self, connection: Any, frame: bytes, *, has_exclusive_flag: bool) -> ActorAddress | None:
-        """Open, answer and deliver one message; return its sender, or None if the frame was refused."""
+        """Decrypt, acknowledge and deliver one frame, and return its sender, or None if it was refused."""
         try:
             opened = self._sealer.open(frame, self._name)
             if opened.kind is not FrameKind.DATA:
@@ -222,13 +234,13 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
             del self._peer_versions[next(iter(self._peer_versions))]
 
     def _refuse_late_frame(self, connection: Any, late: LateFrameError) -> None:
-        """Ask the sender of a message that is not fresh by this clock to seal and send it again by this clock."""
+        """Answer a frame with an out-of-range timestamp by asking its sender to resend it by this clock."""
         name, _, _ = late.payload.partition(_NAME_SEPARATOR)
         log.info("a message from %s is not fresh by this clock: asked for it again", name.decode(errors="replace"))
         self._send_answer(connection, self._sealer.seal_late_answer(late, name))
 
     def _send_answer(self, connection: Any, frame: bytes) -> None:
-        """Send an answer to the sender of a message."""
+        """Send a sealed ACK, NAK or LATE frame to the sender of a message."""
         try:
             connection.send(to_wire(frame))
         except (ConnectionError, BlockingIOError) as error:
@@ -250,7 +262,9 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
     # Sending
 
     def new_socket(self, make: Any, *args: Any, **kwargs: Any) -> Any:
-        """Return a socket. Among several hosts it connects from this host's address, which the others accept.
+        """Create a socket that, in a multi-host cluster, connects from this host's configured address.
+
+        The other hosts accept that address.
 
         The kernel would choose by its routes, and a machine may have several addresses.
         """
@@ -263,7 +277,7 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
         return made
 
     def _schedulePreparedIntent(self, intent: Any, has_exclusive_flag: Any = False) -> None:  # noqa: N802, FBT002 - Thespian's signature
-        """Begin to send a message, or let it wait for an older one to the same target."""
+        """Start sending a message, or queue it behind an older message to the same target."""
         if intent.targetAddr == self.myAddress:
             super()._schedulePreparedIntent(intent, has_exclusive_flag)
             return
@@ -279,7 +293,7 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
         return self._queues.has_pending(address)
 
     def _send_next(self, _result: Any, finished: Any) -> None:
-        """Begin to send the message that waited for a finished one."""
+        """Remove a finished message from its queue, and start sending the next one to the same target."""
         intent = self._queues.remove(finished)
         if intent is None:
             return
@@ -292,7 +306,7 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
             self._next_intents.popleft()
 
     def _update_runtime(self, longest: Any) -> None:
-        """Give up messages that have waited for too long, and make the run loop wake up for the next one."""
+        """Fail the queued messages that have expired, and make the run loop wake up at the next expiry."""
         super()._update_runtime(longest)
         for intent in self._queues.list_waiting():
             if intent.expired():
@@ -301,14 +315,14 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
                 self.run_time = intent.expiration()
 
     def deadAddress(self, addressManager: Any, childAddr: Any) -> None:  # noqa: N802, N803 - Thespian's names
-        """Give up all messages to an actor that has ended: another actor may get its port."""
+        """Fail all messages to an actor that has ended, because another actor may get its port."""
         self._finished_intents += [
             (intent, SendStatus.DeadTarget) for intent in self._queues.list_waiting_for_target(childAddr)
         ]
         super().deadAddress(addressManager, childAddr)
 
     def _check_XMIT_4_done(self, intent: Any, received: bytes) -> bool:  # noqa: N802 - Thespian's name
-        """Handle the answer to a message: its acknowledgement, or the peer's own message, which crossed ours."""
+        """Handle the bytes received after a send: the acknowledgement, or a message the peer sent meanwhile."""
         try:
             intent.ackbuf.addMore(received or b"")
             if not intent.ackbuf.isDone():
@@ -334,7 +348,10 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
         return bool(self._nextTransmitStep(intent))
 
     def _open_answer(self, intent: Any, frame: bytes) -> OpenedFrame | None:
-        """Return the answer to a message; None: the frame was the peer's own message, which is delivered."""
+        """Decrypt and return the answer to a sent message, or None if the frame is the peer's own message.
+
+        Such a message is delivered.
+        """
         try:
             opened = self._sealer.open(frame, self._name, awaited_tag=intent.serMsg[-TAG_BYTES:])
         except LateFrameError as error:
@@ -346,7 +363,10 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
         return None
 
     def _nextTransmitStep(self, intent: Any) -> Any:  # noqa: N802 - Thespian's name
-        """Run one step of a transmission. If it raises, the transmission has failed. Stock loses it and its slot."""
+        """Run one step of a transmission, and fail the transmission if the step raises.
+
+        Stock Thespian would lose the transmission and its slot.
+        """
         try:
             return getattr(self, f"_next_XMIT_{intent.stage}")(intent)
         except Exception:
@@ -354,7 +374,7 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
             return self._finishIntent(intent, SendStatus.Failed)
 
     def _next_XMIT_6(self, intent: Any) -> Any:  # noqa: N802 - Thespian's name
-        """Arrange for another attempt."""
+        """Schedule a retry of a failed transmission, and record that the peer closed the connection."""
         self.is_turned_away = True
         if hasattr(intent, "ackbuf"):
             # The peer has accepted the connection, and closed it in place of an answer.
@@ -364,7 +384,7 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
 
 
 def _unpickle_message(payload: bytes) -> tuple[ActorAddress, Any, int]:
-    """Return the sender of a genuine frame, its message, and the newest version that the sender understands.
+    """Unpickle an authentic frame into its sender, its message, and the sender's newest protocol version.
 
     This is the only place that unpickles, and it gets nothing but opened frames.
 
@@ -381,7 +401,7 @@ def _unpickle_message(payload: bytes) -> tuple[ActorAddress, Any, int]:
 
 
 def shorten_retry_delay(intent: Any) -> None:
-    """Make an intent's next attempt wait for the retry delays of this module, and for nothing else.
+    """Make the next retry of a message use this module's short delays instead of Thespian's long pause.
 
     A peer that dies between the connection and the message leaves a connection that is reset, not refused. Stock waits
     35 s before it checks again, and the sender waits with it. The next connection clears this up: it is refused if the

@@ -1,4 +1,4 @@
-"""How messages travel: pickled, with a short name in place of each class that hosts and commands share.
+"""Pickles messages for the network, with a stable wire name for each class that hosts and commands share.
 
 So a class may be moved or renamed, and hosts of different versions still understand each other. Version 1 sent the
 module of each class instead. Processes of version 1, and those whose version is not known yet, still get that.
@@ -91,7 +91,9 @@ WIRE_CLASSES = {
     "XdsClientsRequest": ("actors.messages.operator:XdsClientsRequest", ""),
     "restored": ("core.wire_message:rebuild_message", "core.crossing"),
 }
-"""Each class's current import path, and its module in version 1 (empty: it had none), by the class's wire name.
+"""The current import path and the version 1 module of each shared class, by its wire name.
+
+The module is empty if version 1 did not have the class.
 
 When a class is moved or renamed, only the first column changes.
 """
@@ -101,20 +103,26 @@ _WIRE_NAMES_BY_V1_PATH = {
     f"{PACKAGE_PREFIX}{module}:{name}": name for name, (_, module) in WIRE_CLASSES.items() if module
 }
 _CLASSES_NOT_IN_V1: frozenset[str | None] = frozenset(name for name, (_, module) in WIRE_CLASSES.items() if not module)
-"""Classes that version 1 does not have."""
+"""The wire names of the classes that protocol version 1 does not have."""
 
 _V1_ENUMS_READ_AS_TEXT = frozenset({f"{PACKAGE_PREFIX}core.live_entry:Standing"})
-"""Enumerations of version 1, which sent their members where the message has a text."""
+"""The enumerations of protocol version 1 whose members are now read as plain strings."""
 
 UNKNOWN_VERSION = 0
-"""The version of a receiver that has sent nothing yet. It gets the names of version 1, and every part."""
+"""The placeholder protocol version of a receiver that has sent nothing yet.
+
+Such a receiver gets the names of version 1, and every part of a message.
+"""
 
 _V1_LAST_BYTE = pickle.STOP[0]
-"""The last byte of a message of version 1. Later messages end with the newest version that the sender understands."""
+"""The last byte of every message of protocol version 1.
+
+Later messages end with the newest version that the sender understands.
+"""
 
 
 def dumps(message: Any, version: int) -> bytes:
-    """Return a message as bytes.
+    """Pickle a message for a receiver of the given protocol version.
 
     Args:
         message: any object that can be pickled.
@@ -128,12 +136,17 @@ def dumps(message: Any, version: int) -> bytes:
 
 
 def loads(payload: bytes) -> tuple[Any, int]:
-    """Return a message, and the newest version that its sender understands. Call it only for a genuine frame."""
+    """Unpickle a message, and return it with the newest protocol version that its sender understands.
+
+    Call this only for an authenticated frame.
+    """
     return _Unpickler(BytesIO(payload)).load(), OLDEST_PROTOCOL_VERSION if payload[-1] == _V1_LAST_BYTE else payload[-1]
 
 
 class _Pickler(pickle.Pickler):
-    """Writes a class as a call of `pkgutil.resolve_name`. Version 1 makes that call; later versions use the table.
+    """A pickler that writes shared classes by their wire names, in a form that protocol version 1 can read.
+
+    It writes a class as a call of `pkgutil.resolve_name`. Version 1 makes that call, and later versions use the table.
 
     In the same way, a member of an enumeration that version 1 does not have is a call of `posixpath.basename`. From
     that, version 1 gets the value as a text, and later versions get the member.
@@ -184,7 +197,7 @@ def _resolve_class(name: str) -> Any:
 
 
 def _resolve_enum_member(text: str) -> Enum:
-    """Return the member of an enumeration, as in `Step/apply`."""
+    """Return the enumeration member for a wire text such as `Step/apply`."""
     kind, _, value = text.partition("/")
     member: Enum = _resolve_class(kind)(value)
     return member

@@ -12,7 +12,9 @@ _DEFAULT_MODE = 0o666
 def write_atomically(
     path: Path, content: str | bytes, *, mode: int | None = PRIVATE_MODE, is_synced: bool = False
 ) -> None:
-    """Replace the whole content of a file. The arguments are those of `write_replacement`.
+    """Replace the whole content of a file atomically.
+
+    The arguments are those of `write_replacement`.
 
     Raises:
         OSError: the file still has its old content, and no temporary file is left.
@@ -33,7 +35,9 @@ def write_replacement(
     owner: tuple[int, int] | None = None,
     is_synced: bool = False,
 ) -> Path:
-    """Write a hidden file beside a path, and return it. The caller renames it to the path, or removes it.
+    """Write new content to a hidden temporary file next to a path, and return that file.
+
+    The caller renames it to the path, or removes it.
 
     Args:
         path: the file to be replaced.

@@ -5,7 +5,10 @@ from __future__ import annotations
 import math
 
 _MAX_STEPS = 64
-"""The number of steps after which every sensible limit is reached; 2.0 ** 2000 would overflow."""
+"""The largest exponent of the backoff factor, which prevents an overflow.
+
+Every sensible limit is reached by then, and 2.0 ** 2000 would overflow.
+"""
 
 
 def grow_delay(delay_s: float, *, max_s: float = math.inf, steps: int = 1, factor: float = 2.0) -> float:

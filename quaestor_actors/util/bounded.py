@@ -1,4 +1,4 @@
-"""Makes calls on a user's paths and names with a timeout.
+"""Runs file system and name service calls with a timeout, so that a dead server cannot block.
 
 A dead file server or name service blocks its callers for hours, and no signal interrupts them. So a process that serves
 many agents makes each such call on another thread. If the call is late, the caller gets an `UnresponsiveError` and
@@ -25,51 +25,69 @@ from quaestor_actors.errors import OperationError
 from quaestor_actors.util.mounts import is_on_root_disk, is_remote, list_remote_mount_ids
 
 CALL_TIMEOUT_S: Final = 1.0
-"""The seconds a caller waits. Each timeout in the last `_TIMEOUT_WINDOW_S` halves it, down to a minimum."""
+"""The seconds for which a caller waits for a file system or a name service.
+
+Each timeout in the last `_TIMEOUT_WINDOW_S` halves the wait, down to a minimum.
+"""
 _TIMEOUT_WINDOW_S: Final = 10.0
 _MIN_TIMEOUT_SHARE: Final = 0.02
 _SLOW_CALL_SHARE: Final = 0.1
-"""The share of the timeout from which a call to a file server counts as timed out, too."""
+"""The fraction of the timeout after which a call to a file server counts as slow.
+
+A slow call shortens later timeouts, like one that has timed out.
+"""
 _GIL_GRACE_S: Final = 0.005
-"""The extra wait for a thread that sleeps only because the caller held the interpreter's lock."""
+"""The extra seconds to wait for a worker thread that may only be waiting for the GIL."""
 LATE_RESULT_TTL_S: Final = 30.0
-"""The seconds for which a late call's outcome is kept for an equal call, so slow file systems work."""
+"""The seconds for which the result of a timed-out call is kept for a repeat of the same call.
+
+This makes slow file systems usable.
+"""
 _REVIEW_INTERVAL_S: Final = 1.0
 NO_ANSWER: Final = "it does not answer"
 _SERVER_GONE_ERRNOS: Final = frozenset(
     {errno.ENOTCONN, errno.ECONNABORTED, errno.ESTALE, errno.EHOSTDOWN, errno.ETIMEDOUT, errno.EIO}
 )
-"""The errors of FUSE after its server has crashed, of SMB, and of soft or stale NFS mounts."""
+"""The error numbers that mean that the server of a mounted file system is gone.
+
+They come from FUSE after its server has crashed, from SMB, and from soft or stale NFS mounts.
+"""
 
 Result = TypeVar("Result")
 Subject = str | os.PathLike[str]
-"""The one path that a call touches, or words such as `the name service for db1`."""
+"""The path that a call accesses, or a description such as `the name service for db1`."""
 
 
 class UnresponsiveError(OperationError, OSError):
-    """A file system or a name service has not answered in time. Callers that survive an OSError survive this, too."""
+    """The error for a file system or a name service that has not answered in time.
+
+    It is an OSError, so callers that survive an OSError survive this, too.
+    """
 
     def __init__(self, subject: Subject) -> None:
-        """Store the path, or the words that name the subject."""
+        """Store the path, or the description of the service, that does not answer."""
         OSError.__init__(self, errno.ETIMEDOUT, NO_ANSWER, os.fspath(subject))
 
     def __str__(self) -> str:
-        """Return the message."""
+        """Return the message that says which path or service does not answer."""
         return f"{self.filename} does not answer"
 
     def __reduce__(self) -> tuple[type[UnresponsiveError], tuple[str]]:
-        """Pickle the error by its subject."""
+        """Pickle the error by the path or the service that it names."""
         return type(self), (self.filename,)
 
 
 class BackgroundCall(Generic[Result]):
-    """A function that runs on another thread from now on."""
+    """A function call that runs on a worker thread, and starts when this object is created."""
 
     def __init__(self, function: Callable[..., Result], *arguments: Any) -> None:
-        """Start the call. If no thread can be started, the call is complete when this returns."""
+        """Start the function on a worker thread.
+
+        If no thread can be started, the call is complete when this returns.
+        """
         self.request = (function, arguments)
         self.thread_id: int | None = None
-        """The kernel's id of the thread that runs the call; None: the call has not begun."""
+        """The kernel's id of the thread that runs the call, or None if the call has not begun."""
         self.ended_at: float | None = None
         self._value: Result | None = None
         self._error: BaseException | None = None
@@ -79,11 +97,11 @@ class BackgroundCall(Generic[Result]):
         _threads.submit(self)
 
     def wait(self, timeout_s: float) -> bool:
-        """Return whether the call ends within a time."""
+        """Wait for the call to end, and return whether it did within the timeout."""
         return self.ended_at is not None or self._running_lock.acquire(timeout=timeout_s)
 
     def get_result(self) -> Result:
-        """Return what the ended function has returned, or raise what it has raised."""
+        """Return the result of the finished call, or raise its exception."""
         if self._error is not None:
             raise self._error
         return cast("Result", self._value)
@@ -107,7 +125,7 @@ class BackgroundCall(Generic[Result]):
         self.add_done_callback(release_result)
 
     def is_blocked(self) -> bool:
-        """Return whether its thread waits for something other than a CPU."""
+        """Return whether the call's thread is blocked, and not just waiting for a CPU."""
         if self.thread_id is None:
             return False
         try:
@@ -133,7 +151,10 @@ class BackgroundCall(Generic[Result]):
 
 
 class _WorkerPool:
-    """The worker threads. None ever exits: a member may have asked for a signal when its parent thread does."""
+    """The pool of threads that run background calls.
+
+    No thread ever exits, because a member may have asked for a signal when its parent thread does.
+    """
 
     def __init__(self) -> None:
         self.lock = threading.Lock()
@@ -176,19 +197,28 @@ class _LateCall:
         return self.call.ended_at is None and is_below and (self._blocks_others or self.call.request == request)
 
     def is_outdated(self, mounts: frozenset[str], now: float) -> bool:
-        """Return whether its outcome is old, or it may wait for ever, for a file system that was unmounted."""
+        """Return whether this timed-out call can be forgotten.
+
+        That is so if its result is old, or if it may wait for ever, for a file system that was unmounted.
+        """
         ended_at = self.call.ended_at
         return not self._mounts <= mounts if ended_at is None else now >= ended_at + LATE_RESULT_TTL_S
 
     def retry(self, now: float) -> None:
-        """Repeat a read after doubling delays, as a link may lead elsewhere by now. Writes must not overlap."""
+        """Start a hanging read again, after delays that double, because a link may lead elsewhere by now.
+
+        A write is never repeated, because writes must not overlap.
+        """
         if self.is_read and self.call.ended_at is None and now >= self._retry_at:
             function, arguments = self.call.request
             self.call, self._retry_at = BackgroundCall(function, *arguments), 2 * now - self._since
 
 
 class _LateCallTracker:
-    """Tracks the late calls of this process. Any thread may use it."""
+    """Runs calls with a timeout, and tracks those of this process that have timed out.
+
+    Any thread may use it.
+    """
 
     def __init__(self) -> None:
         self.max_timeout_s = CALL_TIMEOUT_S
@@ -235,7 +265,10 @@ class _LateCallTracker:
         raise UnresponsiveError(subject)
 
     def _find_late_result(self, subject: str, request: object) -> tuple[BackgroundCall[Any] | None, bool]:
-        """Return the last equal call that has ended late, and whether a new call must fail."""
+        """Return the last identical call that ended after its timeout, and whether a new call must fail.
+
+        A new call must fail while an earlier one on the same subject still hangs.
+        """
         if not self._late_calls:
             return None, False
         with self._lock:
@@ -264,7 +297,10 @@ class _LateCallTracker:
         return self.max_timeout_s * max(_MIN_TIMEOUT_SHARE, 0.5**recent)
 
     def _wait_for_call(self, subject: str, call: BackgroundCall[Any], *, uses_full_timeout: bool) -> bool:
-        """Return whether a call ends in time. Time in which it works, or waits for a CPU, is no reason to give up."""
+        """Wait for a background call, and return whether it has ended in time.
+
+        Time in which it works, or waits for a CPU, is no reason to give up.
+        """
         least_s = self.max_timeout_s * _MIN_TIMEOUT_SHARE
         timeout_s = self.get_timeout_s() if uses_full_timeout else least_s
         slow_s = min(timeout_s, self.max_timeout_s * _SLOW_CALL_SHARE)
@@ -285,7 +321,10 @@ class _LateCallTracker:
             self._late_calls.append(late)
 
     def _forget_late_calls(self, subject: str, request: object = None) -> None:
-        """Forget the calls of a subject that are equal to a request; without one, its writes."""
+        """Forget the timed-out calls on a path or service that are identical to a request.
+
+        Without a request, forget the timed-out writes.
+        """
         if self._late_calls:
             with self._lock:
                 self._late_calls = [
@@ -295,7 +334,10 @@ class _LateCallTracker:
                 ]
 
     def _check_parents(self, subject: str) -> None:
-        """Find the highest directory above a path that does not answer: a thousand other paths may be below it."""
+        """Find the highest directory above a path that does not answer, and record it as hanging.
+
+        A thousand other paths may be below it.
+        """
         for parent in map(str, reversed(Path(subject).parents) if subject.startswith("/") else ()):
             if not is_on_root_disk(parent) and not self._wait_for_call(
                 parent, call := BackgroundCall(probe_file_system, parent), uses_full_timeout=True
@@ -305,7 +347,9 @@ class _LateCallTracker:
 
 
 def probe_file_system(path: str) -> None:
-    """Wait for the file system of a path. Unlike stat(2), this is never answered from the kernel's cache.
+    """Query the file system of a path, and block until it answers.
+
+    Unlike stat(2), this is never answered from the kernel's cache.
 
     Raises:
         UnresponsiveError: its server is gone. To `glob` and `os.path`, the path then looks missing.
@@ -339,7 +383,9 @@ def write_with_timeout(
     *arguments: Any,
     release: Callable[[Result], object] | None = None,
 ) -> Result:
-    """Call a function that changes something, with a timeout. The next equal call gets a late result.
+    """Call a function that changes something, with a timeout, and return its result.
+
+    A result that arrives after the timeout is returned by the next identical call.
 
     Args:
         subject: what the function touches.
@@ -365,17 +411,20 @@ def get_timeout_s() -> float:
 
 
 def has_late_calls() -> bool:
-    """Return whether a `read_with_timeout` or `write_with_timeout` still blocks a thread of this process."""
+    """Return whether a timed-out file system or name service call still blocks a thread."""
     return _calls.has_late_calls()
 
 
 def set_max_timeout(seconds: float) -> None:
-    """Set a longer timeout for this process, on which no agent depends."""
+    """Set a longer timeout for this process's file system and name service calls.
+
+    This is for a process on which no agent depends.
+    """
     _calls.max_timeout_s = seconds
 
 
 def _reset_after_fork() -> None:
-    """Reset the threads and the late calls in a forked process, which has none of the threads."""
+    """Reset the worker pool and the timed-out calls in a forked child, which inherits no threads."""
     global _threads, _calls
     _threads, _calls = _WorkerPool(), _LateCallTracker()
 

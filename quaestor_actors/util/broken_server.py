@@ -1,4 +1,6 @@
-"""Detects that a single request has ended an asyncio gRPC server. The owner of the server then replaces it.
+"""Detects that a malformed request has crashed an asyncio gRPC server.
+
+The owner of the server then replaces it.
 
 Before grpcio 1.86, the server's main loop decodes the path of each request as UTF-8 and does not handle the error. The
 server then closes its port. The error appears only at the event loop's exception handler, because no caller awaits the
@@ -13,7 +15,7 @@ _GRPC_MAIN_LOOP_NAME = "_server_main_loop"
 
 
 def is_broken_by_client(error: BaseException | None) -> bool:
-    """Return whether an error at the event loop's exception handler means that a request has ended a server."""
+    """Return whether an unhandled error on the event loop means that a request crashed a gRPC server."""
     if not isinstance(error, UnicodeDecodeError):
         return False
     names = (frame.f_code.co_name for frame, _ in traceback.walk_tb(error.__traceback__))

@@ -9,11 +9,16 @@ from quaestor_actors.util.pem import parse_certified_key
 from quaestor_actors.util.secret_file import UNCHECKED_RULES, load_secret
 
 _last_validity_by_file: dict[str, tuple[datetime, datetime]] = {}
-"""The validity of each file's certificate when the file last answered. That certificate stays in use."""
+"""The last validity period that was read from each certificate file.
+
+That certificate stays in use while its file does not answer.
+"""
 
 
 def read_validity(chain: str, key: str) -> tuple[datetime, datetime] | None:
-    """Return the start and end of a certificate's validity; None if it is unusable, which its user reports.
+    """Return the start and end of a certificate's validity, or None if the certificate is unusable.
+
+    The code that uses the certificate reports that error.
 
     Args:
         chain: the path of the certificate's file.

@@ -1,4 +1,7 @@
-"""Names of directories that stay valid while a cluster runs, even when a link in them gets another target."""
+"""Resolves directory paths and their symlinks, so that a retargeted link does not affect a cluster.
+
+The names stay valid while the cluster runs.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.bounded import UnresponsiveError
 
 _CWD_SUBJECT = "the current directory"
-"""The subject of calls on the current directory.
+"""The words that stand for the current directory, in place of a path, in calls with a timeout.
 
 After `umount -l` it has no path, and even to ask for one waits for its file system.
 """
@@ -22,7 +25,7 @@ _remembered_cwd: tuple[str, os.stat_result] | None = None
 
 
 def find_current_directory() -> Path:
-    """Return the current directory under the shell's name for it, which may lead through links.
+    """Return the current directory as the shell names it in `PWD`, which may lead through symlinks.
 
     Without a name from the shell this is the system's name. A directory that was removed has only the shell's.
     """
@@ -44,7 +47,9 @@ def _is_current_directory(named: str) -> bool:
 
 
 def build_stable_path(directory: Path) -> Path:
-    """Return a directory's absolute name without `..`; follow only the links that have `..` after them.
+    """Return a directory's absolute path without `..`, keeping its symlinks where possible.
+
+    Only the links that have `..` after them are followed.
 
     `..` after a link means the directory above the link's target, as for the system.
     """
@@ -60,7 +65,7 @@ def build_stable_path(directory: Path) -> Path:
 
 
 def read_symlinks(directory: Path) -> dict[str, str]:
-    """Return the links in the path of a directory, the last one first, each with the directory behind it."""
+    """Return the symlinks in a directory's path, each with its resolved target, the deepest first."""
     return bounded.read_with_timeout(directory, _find_symlinks, directory)
 
 
@@ -69,21 +74,21 @@ def _find_symlinks(directory: Path) -> dict[str, str]:
 
 
 def refresh_dead_links(links: Mapping[str, str]) -> dict[str, str]:
-    """Return the links with their recorded targets, or with the current target where that one is gone."""
+    """Return the recorded symlink targets, replacing each one that is gone by the current target."""
     return {
         link: target if paths.is_directory(target) else paths.resolve_symlinks(link) for link, target in links.items()
     }
 
 
 def find_retargeted_links(links: Iterable[tuple[str, str]]) -> dict[str, str]:
-    """Return the links that lead elsewhere by now, each with its recorded target, if that still exists."""
+    """Return the symlinks whose target has changed, each with its old target if that still exists."""
     return {
         link: target for link, target in links if paths.resolve_symlinks(link) != target and paths.is_directory(target)
     }
 
 
 def substitute_link_targets(text: str, links: Mapping[str, str]) -> str:
-    """Return a path, or a text with paths, in which each link is replaced by the directory behind it.
+    """Replace each of the given symlinks by its target, in a path or in a text that contains paths.
 
     Args:
         text: for example `--config=/srv/shop/current/app.toml`.
@@ -96,7 +101,9 @@ def substitute_link_targets(text: str, links: Mapping[str, str]) -> str:
 
 
 def find_release(directory: Path, *named: str | None, links: Mapping[str, str]) -> str | None:
-    """Return the release of a configuration: the target of the link that leads both to it and to a path that it names.
+    """Return the real directory of the deployed release to which a configuration belongs.
+
+    That is the target of the link that leads both to the configuration and to a path that it names.
 
     None: there is no such link.
 
@@ -112,19 +119,28 @@ def find_release(directory: Path, *named: str | None, links: Mapping[str, str]) 
 
 
 def resolve_release_directory(directory: str | None, release: str | None) -> str | None:
-    """Return the release behind a directory's links; if it is gone, the directory to which they lead now."""
+    """Return the release directory if it still exists, and otherwise the directory with its symlinks.
+
+    Those links then lead to the current release.
+    """
     return release if release is not None and paths.is_directory(release) else directory
 
 
 def remember_current_directory(name: Path) -> None:
-    """Remember the name of the current directory, so that this process and its forks can find its replacement."""
+    """Remember the path and the identity of the current directory, to detect when it is replaced.
+
+    This process and its forks can then find its replacement.
+    """
     global _remembered_cwd  # noqa: PLW0603 - actors are forked without arguments of ours
     with contextlib.suppress(OSError):
         _remembered_cwd = str(name), bounded.read_with_timeout(_CWD_SUBJECT, os.stat, os.curdir)
 
 
 def find_replaced_cwd() -> str | None:
-    """Return the remembered name if another directory has it now; None: it is the same directory, or there is none."""
+    """Return the path of the working directory if another directory has replaced it, else None.
+
+    The path is the one that `remember_current_directory` has stored.
+    """
     if _remembered_cwd is None:
         return None
     name, own = _remembered_cwd

@@ -1,4 +1,4 @@
-"""Which kind of file system a path leads to. The answers come from the kernel's tables."""
+"""Finds out which kind of file system a path leads to, from the kernel's mount table."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class _MountTableCache:
         self._table: _MountTable | None = None
 
     def read(self) -> _MountTable | None:
-        """Return the current table; None: there is no free descriptor, or no /proc."""
+        """Return the current mount table, or None if there is no free descriptor or no /proc."""
         with self._lock:
             if self._table is None or self._change_poller.poll(0):
                 self._table = None
@@ -100,13 +100,16 @@ def is_remote(path: Path) -> bool:
 
 
 def may_be_in_memory(device: int) -> bool:
-    """Return whether the `st_dev` of a file is that of a file system in memory, or the mounts are not known."""
+    """Return whether a device number (`st_dev`) may belong to a file system in memory.
+
+    The result is also True if the mounts are not known.
+    """
     table = _table_cache.read()
     return table is None or f"{os.major(device)}:{os.minor(device)}" in table.in_memory_devices
 
 
 def is_on_root_disk(path: str) -> bool:
-    """Return whether the whole way to an absolute path is on the root file system, or in memory."""
+    """Return whether every component of an absolute path is on the root file system or in memory."""
     table = _table_cache.read()
     return table is not None and path.startswith("/") and not _leads_through(path, table.non_root_mount_points)
 
@@ -133,7 +136,10 @@ def _read_mount_id(process: int | str, descriptor: int) -> bytes:
 
 
 def _leads_through(path: str, places: frozenset[str]) -> bool:
-    """Return whether a path, with its links followed as by the kernel, reaches one of some mount points."""
+    """Return whether a path passes through one of these mount points, following its symlinks.
+
+    The links are followed as the kernel does.
+    """
     reached, ahead, links = "", path.split("/")[::-1], 0
     while places and ahead and links < _MAX_SYMLINKS:
         if (name := ahead.pop()) in {"", os.curdir}:
@@ -151,7 +157,10 @@ def _leads_through(path: str, places: frozenset[str]) -> bool:
 
 
 def _reset_after_fork() -> None:
-    """Reopen the table in a fork, which shares the descriptor and would consume its parent's change event."""
+    """Reopen the mount table in a forked child.
+
+    The child shares the descriptor, and would consume its parent's change event.
+    """
     global _table_cache  # noqa: PLW0603 - it belongs to the process
     _table_cache.close()
     _table_cache = _MountTableCache()

@@ -1,4 +1,4 @@
-"""Checks of a user's paths. Unlike pathlib's, they raise `UnresponsiveError` if a path hangs."""
+"""Path operations that raise `UnresponsiveError`, unlike pathlib's, if a file system hangs."""
 
 from __future__ import annotations
 
@@ -11,27 +11,39 @@ from quaestor_actors.util import bounded
 
 
 def make_absolute(path: os.PathLike[str] | str) -> str:
-    """Return an absolute path without `..`, and with its links, whose targets may change later."""
+    """Return an absolute path without `..`, leaving its symlinks unresolved.
+
+    Their targets may change later.
+    """
     return os.path.abspath(path)  # noqa: PTH100 - resolve() follows links
 
 
 def is_file(path: os.PathLike[str] | str) -> bool:
-    """Tell whether there is a file. If a directory may not be entered, there is none."""
+    """Return whether a path is a regular file.
+
+    The result is False if a directory above it may not be entered.
+    """
     return bounded.read_with_timeout(path, os.path.isfile, path)
 
 
 def is_directory(path: os.PathLike[str] | str) -> bool:
-    """Tell whether there is a directory. If one above it may not be entered, there is none."""
+    """Return whether a path is a directory.
+
+    The result is False if a directory above it may not be entered.
+    """
     return bounded.read_with_timeout(path, os.path.isdir, path)
 
 
 def exists(path: os.PathLike[str] | str) -> bool:
-    """Return whether a name exists, even as a link that leads nowhere."""
+    """Return whether a path exists, even as a dangling symlink."""
     return bounded.read_with_timeout(path, os.path.lexists, path)
 
 
 def seems_to_exist(path: os.PathLike[str] | str) -> bool:
-    """Return whether a name `exists`; True if it does not answer, which whoever uses the file then reports."""
+    """Return whether a path exists, assuming that it does if its file system does not answer.
+
+    Whoever uses the file then reports that.
+    """
     try:
         return exists(path)
     except bounded.UnresponsiveError:
@@ -44,7 +56,9 @@ def resolve_symlinks(path: os.PathLike[str] | str) -> str:
 
 
 def open_regular(path: os.PathLike[str] | str) -> BinaryIO:
-    """Open a file to read it. A pipe or a device of that name counts as missing: reading it might block.
+    """Open a regular file for reading.
+
+    A pipe or a device of that name counts as missing, because reading it might block.
 
     It waits for the file system without a limit.
     """
@@ -60,7 +74,10 @@ def require_responsive(path: os.PathLike[str] | str) -> None:
 
 
 def describe_glob_subject(pattern: str) -> str:
-    """Return the subject of a call that expands a pattern of glob(7), whose matches may be on any file system."""
+    """Return the text that names a glob pattern in a call with a timeout, and in its error.
+
+    A pattern with wildcards is not treated as a path, because its matches may be on any file system.
+    """
     return f"the pattern {pattern}" if any(each in pattern for each in "*?[") else pattern
 
 
@@ -71,5 +88,5 @@ def read_regular(path: os.PathLike[str] | str) -> bytes:
 
 
 def stat(path: os.PathLike[str] | str) -> os.stat_result:
-    """Return the status of a file, or raise an OSError."""
+    """Return the result of `os.stat` for a path, with a timeout, or raise an OSError."""
     return bounded.read_with_timeout(path, os.stat, path)

@@ -28,7 +28,10 @@ def find_peers_directory(environ: Mapping[str, str]) -> str:
 
 
 def has_socket(directory: str) -> bool:
-    """Return whether a daemon may listen in a directory. In one that this user cannot enter, there is none for it."""
+    """Return whether a directory has the control socket of a peers daemon.
+
+    The result is False if this user cannot enter the directory.
+    """
     return os.path.exists(f"{directory}/{SOCKET_NAME}")  # noqa: PTH110 - `Path.exists` raises errors of unusable directories
 
 

@@ -31,7 +31,10 @@ from cryptography.hazmat.primitives.serialization import (
 from cryptography.x509.oid import PublicKeyAlgorithmOID
 
 SUPPORTED_KEY_TYPES = "RSA keys and the elliptic curves P-256 and P-384"
-"""The kinds of certificates that gRPC supports. With others it cannot listen or connect, and does not say why."""
+"""The key types that gRPC supports in certificates, as text for messages.
+
+With others gRPC cannot listen or connect, and does not say why.
+"""
 
 _SUPPORTED_CURVES = (ec.SECP256R1, ec.SECP384R1)
 
@@ -52,7 +55,7 @@ class PemProblem(StrEnum):
     NO_CERTIFICATE = "no_certificate"
     """The chain has no valid certificate in PEM form."""
     UNUSABLE_KIND = "unusable_kind"
-    """The certificate is not one of `SUPPORTED_KEY_TYPES`."""
+    """The certificate has a key type that is not among `SUPPORTED_KEY_TYPES`."""
     NOT_FOR_SIGNING = "not_for_signing"
     """The certificate's `keyUsage` has no `digitalSignature`, which gRPC requires with an elliptic curve."""
     NO_KEY = "no_key"
@@ -71,7 +74,7 @@ class UnusablePemError(ValueError):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CertifiedKey:
-    """A certificate with its chain and private key, in a form for every parser."""
+    """A certificate with its chain and private key, in standard PEM that every parser accepts."""
 
     certificate: x509.Certificate
     chain: bytes
@@ -82,11 +85,14 @@ class CertifiedKey:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CaBundle:
-    """Trusted certificates, in a form for every parser."""
+    """Trusted CA certificates, in standard PEM that every parser accepts."""
 
     pem: bytes
     expiry_times: tuple[datetime, ...]
-    """The end of each certificate's validity, without certificates that may not sign others."""
+    """The expiry time of each CA certificate in the bundle.
+
+    Certificates that may not sign others are left out.
+    """
 
 
 def parse_certified_key(chain: bytes, key: bytes) -> CertifiedKey:
@@ -157,13 +163,16 @@ def parse_ca_bundle(content: bytes) -> CaBundle:
 
 
 def has_strict_form(content: bytes) -> bool:
-    """Return whether the first and last line of every block stand alone, as strict parsers such as Go's require."""
+    """Return whether each BEGIN and END marker of a PEM file is on a line of its own.
+
+    Strict parsers such as Go's require that.
+    """
     boundary_lines = [line for line in content.split(b"\n") if b"-----BEGIN " in line or b"-----END " in line]
     return bool(boundary_lines) and all(_BOUNDARY_LINE.fullmatch(line) for line in boundary_lines)
 
 
 def _iter_der_blocks(content: bytes, labels: Sequence[str]) -> Iterator[bytes]:
-    """Yield the contents of the blocks with these labels, as DER; skip blocks with a password.
+    """Yield the DER content of each PEM block with one of these labels, skipping encrypted blocks.
 
     Raises:
         ValueError: a block is damaged.
@@ -187,7 +196,10 @@ def _iter_der_blocks(content: bytes, labels: Sequence[str]) -> Iterator[bytes]:
 
 
 def _decode_text(content: bytes) -> str:
-    """Decode a file. Characters beyond ASCII are only around the blocks, so errors in them do not matter."""
+    """Decode the bytes of a PEM file, which may be in UTF-8 or UTF-16.
+
+    Characters beyond ASCII are only around the blocks, so errors in them do not matter.
+    """
     if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         return content.decode("utf-16", "replace")
     if "-----".encode("utf-16-le") in content:
@@ -196,7 +208,7 @@ def _decode_text(content: bytes) -> str:
 
 
 def _strip_trust_settings(der: bytes) -> bytes:
-    """Remove the purposes that OpenSSL appends to a trusted certificate."""
+    """Return a DER certificate without the trust settings that OpenSSL appends to a trusted one."""
     # The second byte gives the number of length bytes. Only shorter contents than a certificate have the length there.
     head = 2 + (int.from_bytes(der[1:2], "big") & 0x7F)
     return der[: head + int.from_bytes(der[2:head], "big")]

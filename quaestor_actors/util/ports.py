@@ -29,7 +29,10 @@ def resolve_addresses(host_name: str) -> list[tuple[int, str]]:
 
 
 def _resolve_with_timeout(host_name: str) -> list[tuple[int, str]]:
-    """Return the addresses of a host name, or raise an OSError soon, as other agents wait meanwhile."""
+    """Resolve a host name to its addresses, and raise an OSError if that takes too long.
+
+    Other agents wait meanwhile.
+    """
     if host_name.casefold() == "localhost" or _IP_LITERAL.fullmatch(host_name):
         return resolve_addresses(host_name)
     return bounded.read_with_timeout(f"the name service for {host_name}", resolve_addresses, host_name)
@@ -116,12 +119,12 @@ class PortHolder:
     """The process that listens on a port."""
 
     pid: int | None
-    """The process's pid; None: it is another user's, and this user cannot see its pid."""
+    """The pid of the listening process, or None if it is another user's and cannot be seen."""
     description: str
-    """A description for users."""
+    """A description of the listening process, for messages to users."""
 
     def __str__(self) -> str:
-        """Return the description."""
+        """Return the description of the listening process."""
         return self.description
 
 

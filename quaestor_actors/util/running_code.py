@@ -1,4 +1,6 @@
-"""A copy of the package's files as they were at the start, for a process that runs for months.
+"""Keeps a copy of quaestor's own files, so that a running process survives an upgrade on disk.
+
+The copy has the files as they were at the start, for a process that runs for months.
 
 Such a process imports many modules only when it needs them, and starts others as programs. pip may have replaced or
 removed their files by then. Where a file has changed, the process and its forks use the copy, so all their code is of
@@ -36,16 +38,19 @@ _FileStamp = tuple[int, int, int]
 
 
 class Installation(NamedTuple):
-    """The directory of the package, with checksums of its files at one moment."""
+    """An installation of quaestor: the package's directory, with checksums of its files at one moment."""
 
     directory: str
     stamps: int
-    """A checksum of the files' stamps, which is quick to compare."""
+    """A checksum of the inodes, sizes and change times of the package's files.
+
+    It is quick to compare.
+    """
     content: int
     """A checksum of the files' names and contents. It stays the same if the same version is reinstalled."""
 
     def is_replaced(self) -> bool:
-        """Return whether the directory has other code now, or none."""
+        """Return whether the package's files have been changed or removed since the checksums were taken."""
         try:
             stamps = _list_files(self.directory)
             if _compute_stamps_checksum(stamps) == self.stamps:
@@ -59,7 +64,7 @@ class Installation(NamedTuple):
 
 
 class _PackageCopy:
-    """A copy of the package's files, and the finder of their modules (see `sys.meta_path`)."""
+    """A private copy of the package's files, which also serves imports as a `sys.meta_path` finder."""
 
     def __init__(self) -> None:
         self.stamps = _list_files(PACKAGE_DIRECTORY)
@@ -74,7 +79,7 @@ class _PackageCopy:
         self.installation = Installation(PACKAGE_DIRECTORY, _compute_stamps_checksum(self.stamps), content)
 
     def _copy_files_into(self, descriptor: int) -> int:
-        """Copy the files into an empty one, and return the checksum of their content."""
+        """Concatenate the package's files into one empty file, and return the checksum of their content."""
         with os.fdopen(descriptor, "r+b") as file:
 
             def copy() -> Iterator[tuple[str, bytes]]:
@@ -111,7 +116,10 @@ class _PackageCopy:
 
 
 class _PackageCopyLoader(SourceFileLoader):
-    """Loads a module as Python does, with its cached bytecode, unless its file has changed."""
+    """Loads a module from the package's private copy if its file has changed, and else as Python does.
+
+    An unchanged file is loaded with its cached bytecode.
+    """
 
     def __init__(self, module: str, name: str, copy: _PackageCopy) -> None:
         super().__init__(module, f"{PACKAGE_DIRECTORY}/{name}")
@@ -139,7 +147,7 @@ def keep_package_copy() -> None:
 
 
 def release_package_copy() -> None:
-    """Use the installed files from now on."""
+    """Stop importing from the copy of the package, and use the installed files from now on."""
     if (copy := _find_copy()) is not None:
         sys.meta_path.remove(copy)
         # Its descriptor may have been closed, and its number used again: the mapping must not close that.
@@ -150,7 +158,7 @@ _released_copies: list[_PackageCopy] = []
 
 
 def get_running_installation() -> Installation | None:
-    """Return the files that this process runs; None: it has no copy."""
+    """Return the installation that this process runs, or None if it has made no copy of the package."""
     copy = _find_copy()
     return None if copy is None else copy.installation
 
@@ -183,7 +191,7 @@ def build_module_command(module: str) -> list[str]:
 
 @cache
 def _write_archive(copy: _PackageCopy, pid: int) -> str:
-    """Write the copy as a ZIP file in the memory of this process, and return the path by which its children read it."""
+    """Write the package's copy to a ZIP file in memory, and return the path for child processes."""
     import zipfile  # noqa: PLC0415 - seldom needed
 
     descriptor = system_calls.memfd_create("quaestor-code.zip")
@@ -198,7 +206,10 @@ def _find_copy() -> _PackageCopy | None:
 
 
 def _list_files(directory: str) -> dict[str, _FileStamp]:
-    """Return the files below a directory, in the order of their relative names, without bytecode and editors' files."""
+    """Return the inode, size and change time of each source file below a directory, sorted by name.
+
+    The names are relative. Bytecode and editors' files are left out.
+    """
     found, waiting = {}, [""]
     while waiting:
         start = waiting.pop()

@@ -25,11 +25,14 @@ _MAX_LINKS: Final = 40
 
 
 class FileFlaw(Flag):
-    """A way in which a file differs from a regular file of this user with mode 600."""
+    """A way in which a secret file's owner, mode or type is less safe than a private regular file.
+
+    The standard is a regular file of this user with mode 600.
+    """
 
     NONE = 0
     LINK = auto()
-    """The path is a link of this user or of root."""
+    """The path is a symlink that belongs to this user or to root."""
     FOREIGN_LINK = auto()
     ROOT_OWNER = auto()
     FOREIGN_OWNER = auto()
@@ -42,7 +45,10 @@ class FileFlaw(Flag):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SecretFileRules:
-    """The flaws that are refused or allowed for one kind of file. Any other flaw gives a warning."""
+    """The rules that say which flaws in owner, mode or links make a secret file unusable.
+
+    Each kind of file has its own. A flaw that is neither refused nor allowed gives a warning.
+    """
 
     refused_flaws: FileFlaw = FileFlaw.NONE
     allowed_flaws: FileFlaw = FileFlaw.NONE
@@ -55,39 +61,54 @@ _SHARED_ACCESS_FLAWS: Final = (
 )
 
 PRIVATE_RULES: Final = SecretFileRules(refused_flaws=_ALL_FLAWS)
-"""The rules for `cookieFile`, `tokensFile` and `secretsFile`, when a configuration is read."""
+"""The permission rules for `cookieFile`, `tokensFile` and `secretsFile`, which refuse every flaw.
+
+They apply when a configuration is read.
+"""
 COOKIE_RULES: Final = SecretFileRules(refused_flaws=~FileFlaw.NO_OWNER_READ, allowed_flaws=FileFlaw.NO_OWNER_READ)
-"""The rules for a cookie, whenever it is used."""
+"""The permission rules for a cookie file, which apply whenever the cookie is used."""
 REPLACED_FILE_RULES: Final = SecretFileRules(
     refused_flaws=FileFlaw.FOREIGN_LINK | FileFlaw.FOREIGN_OWNER | FileFlaw.PUBLIC_WRITE
 )
-"""The rules for `tokensFile` and `secretsFile` in a running cluster.
+"""The permission rules for `tokensFile` and `secretsFile` when a running cluster reads them again.
 
 These files keep working unless another user controls their content.
 """
 ENV_FILE_RULES: Final = SecretFileRules(refused_flaws=~_LINK_FLAWS, allowed_flaws=FileFlaw.LINK)
-"""The rules for an `envFile`. It may be a link, because releases usually link to a shared file."""
+"""The permission rules for an `envFile`.
+
+It may be a link, because releases usually link to a shared file.
+"""
 PASSWORD_RULES: Final = SecretFileRules(refused_flaws=_SHARED_ACCESS_FLAWS, allowed_flaws=FileFlaw.NO_OWNER_READ)
-"""The rules for `storePasswordFile`, when a configuration is read."""
+"""The permission rules for `storePasswordFile`, which apply when a configuration is read."""
 PASSWORD_IN_USE_RULES: Final = SecretFileRules(allowed_flaws=FileFlaw.NO_OWNER_READ)
-"""The rules for etcd's password file at each login, also that of a group."""
+"""The permission rules for etcd's password file, which apply at each login.
+
+They also apply to the password file of a group.
+"""
 PRIVATE_KEY_RULES: Final = SecretFileRules(
     allowed_flaws=~(FileFlaw.FOREIGN_LINK | FileFlaw.FOREIGN_OWNER | FileFlaw.PUBLIC_READ | FileFlaw.PUBLIC_WRITE)
 )
-"""The rules for a private key.
+"""The permission rules for the file of a private key.
 
 certbot and Kubernetes renew keys behind links. systemd and Debian share root's keys by an ACL or a group.
 """
 UNCHECKED_RULES: Final = SecretFileRules(allowed_flaws=_ALL_FLAWS)
-"""The rules for public certificates, and for files that are only compared or are another program's."""
+"""The permission rules that allow every flaw, for files that need no protection by quaestor.
+
+These are public certificates, and files that are only compared or are another program's.
+"""
 
 
 class RefusedFileError(OSError):
-    """A file exists, but must not or cannot be used. The message names it and the remedy, and none of its content."""
+    """The error for a secret file that exists, but must not or cannot be used.
+
+    The message names the file and the remedy, and none of its content.
+    """
 
 
 class IrregularFileError(RefusedFileError):
-    """The path leads to a directory, a FIFO, a socket or a device."""
+    """The error for a path that leads to a directory, a FIFO, a socket or a device."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -101,7 +122,9 @@ class SecretFile:
 
 
 def read_secret_file(path: os.PathLike[str] | str, rules: SecretFileRules, *, max_bytes: int = -1) -> SecretFile:
-    """Read a file, or its first `max_bytes` bytes.
+    """Read a secret file after checking its owner, mode and links against the rules.
+
+    With `max_bytes`, only the beginning is read.
 
     Raises:
         RefusedFileError: it has a flaw that the rules refuse, or this user may not read it.
@@ -134,7 +157,10 @@ def _check_and_read(name: str, rules: SecretFileRules, max_bytes: int) -> Secret
 
 
 def load_secret(path: os.PathLike[str] | str, rules: SecretFileRules, *, max_bytes: int = -1) -> bytes:
-    """Return the content of a file as `read_secret_file` does, and log each of its warnings once."""
+    """Return the content of a secret file, and log each warning about its permissions once.
+
+    The file is read by `read_secret_file`.
+    """
     file = read_secret_file(path, rules, max_bytes=max_bytes)
     for warning in file.warnings:
         _warn_once(warning)

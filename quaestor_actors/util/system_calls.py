@@ -14,9 +14,15 @@ import os
 _P_PIDFD = 3
 _MFD_CLOEXEC, _MFD_NOEXEC_SEAL = 0x1, 0x8
 _PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434
-"""The numbers of the calls on all CPUs but Alpha and MIPS, for which no such Python is built."""
+"""The system call numbers of pidfd_send_signal and pidfd_open.
+
+They hold on all CPUs but Alpha and MIPS, for which no such Python is built.
+"""
 _MEMFD_CREATE_NUMBERS = {"x86_64": 319, "aarch64": 279, "ppc64le": 360}
-"""The number of the call by CPU architecture. glibc has a function for it only from 2.27 on."""
+"""The system call number of memfd_create, by CPU architecture.
+
+glibc has a function for it only from 2.27 on.
+"""
 
 
 def pidfd_open(pid: int) -> int:

@@ -1,4 +1,7 @@
-"""The trace context of OpenTelemetry, in programs that use it. This project works without it."""
+"""Propagates the OpenTelemetry trace context in programs that use it.
+
+This project works without OpenTelemetry.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ _INSTRUMENTATION_MODULE = "opentelemetry.instrumentation.grpc"
 
 
 def build_trace_headers() -> dict[str, str]:
-    """Return the headers by which another process continues the current trace; none without a trace."""
+    """Return the headers with which another process continues the current trace, if there is one."""
     if "opentelemetry.trace" not in sys.modules:
         return {}
     from opentelemetry.propagate import inject  # noqa: PLC0415 - see above, as in the other functions
@@ -25,7 +28,7 @@ def build_trace_headers() -> dict[str, str]:
 
 @contextmanager
 def continue_trace(context: Mapping[str, str]) -> Iterator[None]:
-    """Continue a trace of another process, by its `build_trace_headers`."""
+    """Continue another process's trace inside the `with` block, given its `build_trace_headers`."""
     if not context or "opentelemetry.trace" not in sys.modules:
         yield
         return
@@ -40,7 +43,10 @@ def continue_trace(context: Mapping[str, str]) -> Iterator[None]:
 
 
 def add_trace_metadata(metadata: Metadata | None) -> Metadata | None:
-    """Return metadata with the trace headers added, for a call that begins under `bypass_interceptors`."""
+    """Return gRPC metadata with the trace headers added.
+
+    This is for a call that begins under `bypass_interceptors`.
+    """
     if _INSTRUMENTATION_MODULE not in sys.modules:
         return metadata
     context = build_trace_headers()
@@ -48,7 +54,9 @@ def add_trace_metadata(metadata: Metadata | None) -> Metadata | None:
 
 
 def bypass_interceptors() -> AbstractContextManager[None]:
-    """Begin a call with a stream of responses without the interceptor of OpenTelemetry, and so without a span.
+    """Return a context in which gRPC calls skip OpenTelemetry's interceptor, and so get no span.
+
+    Use it to begin a call with a stream of responses.
 
     That interceptor returns a generator, which can neither be cancelled nor asked for its status.
     """

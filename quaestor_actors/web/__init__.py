@@ -1,1 +1,1 @@
-"""The HTTP API, the web page, and the actor that serves them and observes its host."""
+"""The HTTP API, the web dashboard, and the actor that serves them and monitors its host."""

@@ -1,4 +1,4 @@
-"""The actor of the HTTP API. Its server runs on a thread, and asks the root through this actor."""
+"""The actor that hosts the HTTP API server on a thread and relays its requests to the root actor."""
 
 from __future__ import annotations
 
@@ -25,24 +25,24 @@ STOP_DEADLINE_S = 3.0
 
 
 class ApiActor(ProcessActor):
-    """The actor that runs `web.api.server` and owns the host's observer."""
+    """The actor that runs the HTTP API server and the `HostObserver` that monitors this host."""
 
     _server: ApiServer
     _port_listener: PortListener
     _observer: HostObserver
 
     def __init__(self) -> None:
-        """Create the actor without a server; StartApi brings the specification."""
+        """Create the actor. The server is created when the `StartApi` message arrives."""
         super().__init__()
         self._mailbox: Mailbox[Any] = self.env.make(Mailbox)
         self._loop = self.env.make(LoopThread, name="api", on_crash=self._mailbox.post)
         self._pending_replies: dict[str, Future[Any]] = {}
-        """The futures of the replies for which the server's threads wait, by request id."""
+        """The futures on which server threads wait for the root actor's replies, by request id."""
         self._is_collecting_facts = False
         """Whether the server's thread is collecting the facts about this host."""
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
-        """Handle messages of the root, and the replies to the server's requests."""
+        """Handle the root actor's messages, including its replies to the server's requests."""
         match message:
             case StartApi():
                 self._start(message, sender)
@@ -60,7 +60,7 @@ class ApiActor(ProcessActor):
                 self.log.debug("a late %s", type(message).__name__)
 
     def on_wake(self, key: str) -> None:
-        """Try to listen again, or pass the wakeup to the observer."""
+        """Handle a timer by retrying to listen on the port, or by passing it to the `HostObserver`."""
         if key == port_listener.WAKE_KEY:
             self._port_listener.listen()
         else:
@@ -90,7 +90,7 @@ class ApiActor(ProcessActor):
             facts_future.add_done_callback(self._mailbox.post)
 
     def _ask_root(self, request: Any, timeout_s: float) -> Any:
-        """Send a request from a server thread to the root, and return the reply, or None after the timeout."""
+        """Send a server thread's request to the root actor, and return the reply or None on timeout."""
         pending_reply = self._pending_replies[request.request_id] = Future[Any]()
         self._mailbox.post(request)
         try:

@@ -1,4 +1,4 @@
-"""The types of the documents that only the API writes. docs/schemas explains their fields.
+"""The types of the JSON documents that only the HTTP API writes. docs/schemas explains their fields.
 
 Import this module only under `TYPE_CHECKING`, like `operations.views.documents`.
 """
@@ -19,21 +19,21 @@ from quaestor_actors.operations.views.documents.status import (
 
 
 class ErrorDocument(TypedDict):
-    """The answer to a request that has failed."""
+    """The JSON body of an error response."""
 
     error: str
     is_outdated: NotRequired[bool]
 
 
 class LogRemarkDocument(LogLineFields):
-    """A line of `/v1/logs` that has a remark in place of output."""
+    """A JSON line of `/v1/logs` that holds a remark instead of a member's output."""
 
     text: str
     remarks: Sequence[str]
 
 
 class GoalDocument(HostField):
-    """How far a change has brought one member."""
+    """The JSON form of one member's progress towards the state that a request asked for."""
 
     member: str
     goal: str
@@ -43,11 +43,11 @@ class GoalDocument(HostField):
 
 
 class HostConfigurationDocument(ConfigurationDocument, HostField):
-    """The configuration that a change has given to one host."""
+    """The JSON form of the configuration that a request has applied to one host."""
 
 
 class ChangeDocument(ClusterFields):
-    """The answer to a request that changes the cluster."""
+    """The JSON response to a request that changes the cluster."""
 
     progress: str
     members: Sequence[GoalDocument]
@@ -57,13 +57,13 @@ class ChangeDocument(ClusterFields):
 
 
 class UsageSampleDocument(UsageFields):
-    """The measurements of a member at one time."""
+    """The JSON form of one sample of a member's CPU usage, memory and load."""
 
     at: str
 
 
 class UsageDocument(ClusterFields):
-    """The answer of `/v1/usage`."""
+    """The JSON response of `/v1/usage`, with a member's resource usage over time."""
 
     span_s: float
     step_s: float
@@ -71,7 +71,7 @@ class UsageDocument(ClusterFields):
 
 
 class OverviewChangeEntry(ConfigurationDocument):
-    """The last configuration of a host, and how far its trial has come."""
+    """A host's last configuration change and the progress of its trial, as JSON in `/v1/overview`."""
 
     agents: Sequence[str]
     affected: int
@@ -80,7 +80,7 @@ class OverviewChangeEntry(ConfigurationDocument):
 
 
 class OverviewHostEntry(TypedDict):
-    """One host in the overview."""
+    """The JSON form of one host in `/v1/overview`."""
 
     name: str
     state: str
@@ -92,7 +92,7 @@ class OverviewHostEntry(TypedDict):
 
 
 class OverviewProblemEntry(TypedDict):
-    """One problem in the overview."""
+    """The JSON form of one problem in `/v1/overview`."""
 
     severity: str
     title: str
@@ -104,7 +104,7 @@ class OverviewProblemEntry(TypedDict):
 
 
 class OverviewGroupEntry(TypedDict):
-    """One group in the overview."""
+    """The JSON form of one peer group in `/v1/overview`."""
 
     group: str
     leader: str | None
@@ -115,7 +115,7 @@ class OverviewGroupEntry(TypedDict):
 
 
 class OverviewMemberEntry(TypedDict):
-    """One member in the overview."""
+    """The JSON form of one member in `/v1/overview`."""
 
     member: str
     agent: str
@@ -133,11 +133,11 @@ class OverviewMemberEntry(TypedDict):
 
 
 class OverviewUsageEntry(UsageFields, ErrorRateFields):
-    """The measurements of one member in the overview."""
+    """The JSON form of one member's resource usage and error rate in `/v1/overview`."""
 
 
 class OverviewLocationEntry(ErrorRateFields):
-    """One location of a service in the overview."""
+    """The JSON form of one service location in `/v1/overview`."""
 
     service: str
     address: str
@@ -152,7 +152,7 @@ class OverviewLocationEntry(ErrorRateFields):
 
 
 class OverviewParts(TypedDict):
-    """The parts of the overview, which are the same for all clients."""
+    """The sections of the `/v1/overview` document that are the same for all clients."""
 
     hosts: Sequence[OverviewHostEntry]
     problems: Sequence[OverviewProblemEntry]
@@ -163,7 +163,10 @@ class OverviewParts(TypedDict):
 
 
 class OverviewDifference(TypedDict, total=False):
-    """The parts that have changed. A table has only its changed entries, and None for each removed one."""
+    """The sections of the cluster overview that have changed since the previous message.
+
+    A table has only its changed entries, and None for each removed one.
+    """
 
     hosts: Sequence[OverviewHostEntry]
     problems: Sequence[OverviewProblemEntry]
@@ -174,7 +177,7 @@ class OverviewDifference(TypedDict, total=False):
 
 
 class OverviewHeaderFields(VersionField):
-    """The fields with which the whole overview and each difference begin."""
+    """The header fields of every `/v1/overview` message, whether it is complete or a difference."""
 
     is_whole: bool
     now: str
@@ -182,7 +185,7 @@ class OverviewHeaderFields(VersionField):
 
 
 class TokenDocument(TypedDict):
-    """The rights of the client's token."""
+    """The JSON form of the name and permissions of the client's API token."""
 
     name: str
     permission: str
@@ -190,7 +193,7 @@ class TokenDocument(TypedDict):
 
 
 class OverviewDocument(OverviewHeaderFields, OverviewParts):
-    """The answer of `/v1/overview`, and the first line of its stream."""
+    """The complete JSON response of `/v1/overview`, which is also the first line of its stream."""
 
     cluster: str
     host: str

@@ -1,4 +1,4 @@
-"""Follows one host through its observer, and collects the host facts that an observer adds to its tree."""
+"""Fetches live updates from a host's `HostObserver`, and collects extra facts about this host."""
 
 from __future__ import annotations
 
@@ -31,16 +31,19 @@ from quaestor_actors.web.observer import LOADS_TIMEOUT_S, MEASURE_INTERVAL_S
 from quaestor_actors.web.overview import HostObservation
 
 UPDATE_TIMEOUT_S = MEASURE_INTERVAL_S + LOADS_TIMEOUT_S + 1.0
-"""The seconds within which an observer answers, with a measurement if nothing has happened."""
+"""The seconds to wait for a host's observer to answer a long poll.
+
+If nothing has happened, the observer answers with its next measurement.
+"""
 POLL_INTERVAL_S = 1.0
-"""The time between two requests to a host that has no observer, or does not answer."""
+"""The seconds between status polls of a host that has no observer or does not answer."""
 
 
 class HostFollower:
-    """Repeatedly asks one host for updates."""
+    """The client that long-polls one host for updates of its status and measurements."""
 
     def __init__(self, directory: Path, name: str, *, is_own: bool) -> None:
-        """Take the cluster's runtime directory, and the name of the host; on one machine it is empty."""
+        """Create a poller for the named host of a cluster. The name is empty in a single-host cluster."""
         self._directory = directory
         self._target_host = THIS_HOST if is_own else name
         self._request = ObservationRequest(request_id="")
@@ -50,7 +53,7 @@ class HostFollower:
         self._host_state = HostObservation(view=awaited)
 
     def wait_for_update(self) -> HostObservation:
-        """Wait for an update of the host, at most some seconds, and return its state."""
+        """Wait up to a few seconds for an update from the host, and return the host's latest state."""
         if self._is_polled:
             time.sleep(POLL_INTERVAL_S)
         try:
@@ -96,7 +99,7 @@ class HostFollower:
 
 
 def fetch_member_usage(directory: Path, member: str, host: str) -> UsageReply:
-    """Return the resource usage of a member over the last hour, from a host or from `THIS_HOST`.
+    """Fetch a member's resource usage over the last hour from the named host or from `THIS_HOST`.
 
     Raises:
         ConflictError: there is no such member, or its host does not answer or keeps no such records.
@@ -112,7 +115,7 @@ def fetch_member_usage(directory: Path, member: str, host: str) -> UsageReply:
 
 
 def collect_host_facts(directory: Path) -> HostFacts:
-    """Return the facts about this host that its tree does not know."""
+    """Collect this host's warnings and peer groups, which the supervision tree does not report."""
     is_killed = runtime_directory.find_launcher_pid(directory) is None
     warnings = [
         *([describe_killed_launcher(format_launch_command(directory))] if is_killed else []),

@@ -1,4 +1,4 @@
-"""The state of one host, which its observer keeps and sends to followers as changes. It does no input or output."""
+"""The versioned state of one host, from which subscribers get incremental updates. It does no I/O."""
 
 from __future__ import annotations
 
@@ -10,14 +10,17 @@ from quaestor_actors.actors.messages.view import MemberView, TreeView
 
 
 class ObservedHost:
-    """The observed state of a host. Changes are numbered, so a follower gets only those after its last reply."""
+    """The latest status and measurements of a host, versioned for incremental updates.
+
+    Changes are numbered, so a subscriber gets only those after its last reply.
+    """
 
     def __init__(self, observer: str) -> None:
-        """Create the state without a tree. `observer` is an id that differs for each process."""
+        """Create an empty host state. `observer` is an id that is unique to this process."""
         self._observer_id = observer
         self._change_number = 0
         self._tree: TreeView | None = None
-        """The host's tree, without its members."""
+        """The host's supervision tree without its members."""
         self.members: dict[str, MemberView] = {}
         self._measurement: HostMeasurement | None = None
         self._host_facts = HostFacts()
@@ -25,7 +28,7 @@ class ObservedHost:
         self._tree_number = self._measurement_number = self._host_facts_number = 0
 
     def update_tree(self, tree: TreeView) -> None:
-        """Replace the tree and its members."""
+        """Store a new supervision tree of the host, including its members."""
         # The root converts the times of actors anew for each answer, so they always differ a little.
         actors = tuple(replace(each, since=0.0) for each in tree.actors if each.name.startswith("actor/"))
         rest = replace(tree, members=(), actors=actors)
@@ -44,16 +47,16 @@ class ObservedHost:
                 self._tree_number = self._increment_change_number()
 
     def update_measurement(self, measurement: HostMeasurement) -> None:
-        """Store the latest measurement."""
+        """Store the latest measurement of the host's and the members' resource usage."""
         self._measurement, self._measurement_number = measurement, self._increment_change_number()
 
     def update_host_facts(self, host_facts: HostFacts) -> None:
-        """Store the facts about the host that the tree does not contain."""
+        """Store the host's warnings and peer groups, which the supervision tree does not contain."""
         if host_facts != self._host_facts:
             self._host_facts, self._host_facts_number = host_facts, self._increment_change_number()
 
     def build_reply(self, request: ObservationRequest) -> ObservationReply | None:
-        """Return the changes after the follower's last reply, or None if there are none yet."""
+        """Return a reply with the changes since the subscriber's last reply, or None if there are none."""
         known = request.number if request.observer == self._observer_id else -1
         if self._tree is None or known == self._change_number:
             return None
@@ -75,7 +78,7 @@ class ObservedHost:
 
 
 def apply_reply_to_tree(before: TreeView | None, reply: ObservationReply) -> TreeView | None:
-    """Return a follower's tree with the changes of a reply applied."""
+    """Return a subscriber's copy of the supervision tree with the changes in a reply applied."""
     if reply.tree is not None:
         return reply.tree
     if before is None or not reply.members:

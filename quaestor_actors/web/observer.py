@@ -1,7 +1,9 @@
-"""The observer of a host, a part of the API's actor: it follows the tree, measures the members, and answers followers.
+"""Monitors this host's members and resource usage, and sends updates to subscribers.
 
-A follower is the API of any host on which a page is open. Its request waits here until there is an update, so it learns
-of a crash at once, without polling. Without followers the observer only writes the usage of the last hour.
+The observer is a part of the API's actor.
+
+A subscriber is the API of any host on which a page is open. Its request waits here until there is an update, so it
+learns of a crash at once, without polling. Without subscribers the observer only writes the usage of the last hour.
 """
 
 from __future__ import annotations
@@ -35,24 +37,30 @@ from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.web.observed_host import ObservedHost
 
 MEASURE_INTERVAL_S = 3.0
-"""The time between two measurements while there are followers."""
+"""The seconds between two measurements of resource usage while there are subscribers."""
 LOADS_TIMEOUT_S = 0.5
-"""The time for which a measurement waits for a hanging balancer. After that, it has no loads."""
+"""The seconds that a measurement waits for the balancer's loads before it continues without them."""
 FOLLOWER_TIMEOUT_S = 10.0
-"""The time after the last request for which the observer assumes that it has followers."""
+"""The seconds after the last update request for which the observer assumes it still has subscribers."""
 REFRESH_INTERVAL_S = 10.0
-"""The time between two requests for the whole tree. The root does not report all changes, such as new coordinators."""
+"""The seconds between two requests for the whole supervision tree.
+
+The root does not report all changes, such as a new coordinator.
+"""
 MIN_REFRESH_INTERVAL_S = 0.25
-"""The minimum time between two requests for the whole tree, for when hundreds of agents change."""
+"""The minimum seconds between two requests for the whole supervision tree.
+
+It matters when hundreds of agents change.
+"""
 
 _REQUEST_ID = "observer"
 
 
 class HostObserver:
-    """Keeps an `ObservedHost` up to date, and answers the requests of its followers."""
+    """The monitor that keeps this host's `ObservedHost` up to date and answers requests for updates."""
 
     def __init__(self, owner: TreeActor, logs: Path, collect_host_facts: Callable[[], None]) -> None:
-        """Follow the tree.
+        """Subscribe to changes of the supervision tree, and schedule the first measurement.
 
         Args:
             owner: the actor, which has reported that it is ready. It calls `handle` and `wake`.
@@ -64,19 +72,19 @@ class HostObserver:
         self._waiting_requests: list[tuple[ObservationRequest, ActorAddress]] = []
         self._followed_until = self._refreshed_at = -math.inf
         self._is_tree_outdated = True
-        """Whether the tree may have changed while there was no follower."""
+        """Whether the stored supervision tree may be stale because there were no subscribers for a while."""
         self._awaits_loads = False
         self._meter = UsageMeter()
         self._last_host_usage: tuple[float, HostUsage] | None = None
-        """The last measurement of the machine, with its time."""
+        """The time and result of the last measurement of the machine's CPU and memory usage."""
         self._last_written_step: float | None = None
-        """The number of the last time step for which usage samples were written."""
+        """The number of the last sampling interval for which usage samples were written to disk."""
         self._last_write_error = ""
         owner.send(owner.parent, FollowTree(name=owner.identity.name))
         owner.wake_at("measure", self._now + MEASURE_INTERVAL_S)
 
     def handle(self, message: Any) -> bool:
-        """Handle a message; return whether it is one for the observer."""
+        """Handle a message if it is meant for the observer, and return whether it was."""
         match message:
             case ForwardedRequest(request=ObservationRequest() as request):
                 self._add_follower_request(request, message.reply_to)
@@ -100,7 +108,7 @@ class HostObserver:
         return True
 
     def wake(self, key: str) -> None:
-        """Ask for the tree, begin a measurement, or end one without loads."""
+        """Handle a timer by refreshing the supervision tree, or by starting or timing out a measurement."""
         if key == "refresh":
             self._refresh_tree()
         elif self._awaits_loads:
@@ -117,7 +125,7 @@ class HostObserver:
     def _has_followers(self) -> bool:
         return self._now < self._followed_until
 
-    # Followers
+    # Subscribers
 
     def _add_follower_request(self, request: ObservationRequest, reply_to: ActorAddress) -> None:
         is_first = not self._has_followers

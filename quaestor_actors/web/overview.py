@@ -1,4 +1,4 @@
-"""The whole cluster as one document, and the difference between two such documents: pure functions.
+"""Pure functions that build the cluster overview for the web dashboard, and diff two overviews.
 
 docs/schemas/overview.json describes it. No member has a duration in it, so the entry of an unchanged member never
 changes.
@@ -67,7 +67,7 @@ Entry = TypeVar("Entry")
 
 
 class ProblemSeverity(StrEnum):
-    """How serious a problem in the overview is, the worst first."""
+    """The severities of the problems in the cluster overview, from the most to the least serious."""
 
     ERROR = "error"
     WARNING = "warning"
@@ -80,7 +80,10 @@ _FAILED_CHANGES = frozenset({ConfigurationOutcome.ROLLED_BACK, ConfigurationOutc
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostObservation:
-    """The last update from one host. A host without an observer has only its view."""
+    """The latest status and measurements received from one host.
+
+    A host without an observer has only its view.
+    """
 
     view: HostView
     measurement: HostMeasurement | None = None
@@ -90,7 +93,7 @@ class HostObservation:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostOverview:
-    """The part of the overview that comes from one host."""
+    """The entries that one host contributes to the cluster overview."""
 
     seen: HostObservation
     host: OverviewHostEntry
@@ -108,7 +111,7 @@ def has_same_state(before: HostObservation, after: HostObservation) -> bool:
 
 
 def build_host_overview(observation: HostObservation, now: float, before: HostOverview | None = None) -> HostOverview:
-    """Return one host's part of the overview.
+    """Build the entries that one host contributes to the cluster overview.
 
     Args:
         observation: its last update.
@@ -129,7 +132,7 @@ def build_host_overview(observation: HostObservation, now: float, before: HostOv
 
 
 def build_overview(parts: Sequence[HostOverview]) -> OverviewParts:
-    """Return the overview, from the parts of all hosts in the order of the configuration."""
+    """Combine the entries of all hosts, given in configuration order, into the cluster overview."""
     views = [part.seen.view for part in parts]
     trees = [view.tree for view in views if view.is_current and view.tree is not None]
     problems = [
@@ -155,7 +158,7 @@ def build_overview(parts: Sequence[HostOverview]) -> OverviewParts:
 
 
 def diff_overviews(before: OverviewParts, after: OverviewParts) -> OverviewDifference:
-    """Return the parts that have changed."""
+    """Return the sections that differ between two cluster overviews."""
     found: OverviewDifference = {}
     if after["hosts"] != before["hosts"]:
         found["hosts"] = after["hosts"]
@@ -223,7 +226,10 @@ def _build_member_entries(view: HostView, now: float, before: HostOverview | Non
 
 
 def _find_unchanged_entries(view: HostView, before: HostOverview) -> Mapping[str, OverviewMemberEntry]:
-    """Return the entries of the members whose views are still the same objects."""
+    """Return the previous overview entries of the members that have not changed.
+
+    A member counts as unchanged if its view is still the same object.
+    """
     old, new = before.seen.view.tree, view.tree
     are_current = before.seen.view.is_current and view.is_current
     if old is None or new is None or not are_current or old.agents is not new.agents:
@@ -329,7 +335,10 @@ def _build_location_key(load: LoadView) -> str:
 
 
 def _compute_request_rate(before: int | None, after: int | None, period_s: float) -> float | None:
-    """Return the requests per second; None if the location does not count them or has a new process."""
+    """Compute requests per second from two counter readings, or None if a reading is missing or was reset.
+
+    A location may not count its requests, and a new process resets the counter.
+    """
     if before is None or after is None or after < before or period_s <= 0:
         return None
     return round((after - before) / period_s, 1)
@@ -339,7 +348,10 @@ def _compute_request_rate(before: int | None, after: int | None, period_s: float
 
 
 def _build_group_entries(parts: Sequence[HostOverview]) -> list[OverviewGroupEntry]:
-    """Return each group once. Hosts that share no etcd have different groups of the same name."""
+    """Return one overview entry per peer group, without duplicates from different hosts.
+
+    Hosts that share no etcd have different groups of the same name.
+    """
     all_groups = [
         _build_group_entry(each, part) for part in parts if part.seen.host_facts for each in part.seen.host_facts.groups
     ]

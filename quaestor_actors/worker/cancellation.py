@@ -1,4 +1,4 @@
-"""Cancellation of running requests: an administrator can cancel the requests of a user."""
+"""Lets an administrator cancel the running requests of a user."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from quaestor_actors.rpc import process_admin_pb2, process_admin_pb2_grpc
 
 
 class Cancellation:
-    """The cancellation of one running request. All methods are thread-safe."""
+    """The cancellation token of one running request. All methods are thread-safe."""
 
     def __init__(self) -> None:
-        """Start; the request has not been cancelled."""
+        """Create a token for a request that has not been cancelled."""
         self.requested = threading.Event()
         """An event that is set when the request should end. Check it between steps of the work, or wait for it."""
         self._lock = threading.Lock()
@@ -34,7 +34,7 @@ class Cancellation:
         listener()
 
     def request(self) -> None:
-        """Cancel the request; a second call has no effect."""
+        """Cancel the request and call the listeners. A second call has no effect."""
         with self._lock:
             self.requested.set()
             listeners, self._listeners = self._listeners, []
@@ -68,7 +68,7 @@ class CancellableRequests:
     """
 
     def __init__(self) -> None:
-        """Start without requests."""
+        """Create an empty registry of running requests."""
         self._lock = threading.Lock()
         self._running_requests: set[_RunningRequest] = set()
 
@@ -91,7 +91,7 @@ class CancellableRequests:
                 self._running_requests.remove(running)
 
     def cancel(self, request: process_admin_pb2.CancelRequest) -> bool:
-        """Cancel all matching requests; return whether there was one.
+        """Cancel all running requests that match, and return whether there were any.
 
         User name and environment must be equal, and also the service name if both sides have one.
         """
@@ -109,7 +109,7 @@ class ProcessAdministration(process_admin_pb2_grpc.ProcessAdministrationGrpcServ
     """
 
     def __init__(self, requests: CancellableRequests) -> None:
-        """Offer these requests for cancellation."""
+        """Store the registry of the requests that this service can cancel."""
         self._requests = requests
 
     def Cancel(  # noqa: N802 - the protocol's name

@@ -21,14 +21,14 @@ CONTROL_SERVICES = frozenset(
     for file in (load_reporting_pb2.DESCRIPTOR, process_admin_pb2.DESCRIPTOR)
     for service in file.services_by_name.values()
 ) | {ORCA_SERVICE}
-"""The services of quaestor, and ORCA's. Their calls do not count as load."""
+"""The names of quaestor's own gRPC services and of ORCA's, whose calls do not count as load."""
 
 
 class CountedMethods:
-    """Selects the methods whose calls count as requests."""
+    """Selects the gRPC methods whose calls count towards a service's load."""
 
     def __init__(self, methods: Collection[str] | None) -> None:
-        """Select the methods.
+        """Store the names of the methods and services whose calls are counted.
 
         Args:
             methods: Names of methods (`/package.Service/Method`), or of services (`package.Service`) for all of
@@ -42,7 +42,7 @@ class CountedMethods:
         self._methods = None if methods is None else frozenset(methods)
 
     def includes(self, method: str) -> bool:
-        """Return whether calls of a method (`/package.Service/Method`) count."""
+        """Return whether calls of a method (`/package.Service/Method`) count towards the load."""
         service = method.removeprefix("/").rpartition("/")[0]
         if self._methods is not None:
             return method in self._methods or service in self._methods
@@ -63,7 +63,10 @@ class CountRequests(grpc.ServerInterceptor):
     """
 
     def __init__(self, load: ServiceLoad, methods: Collection[str] | None = None) -> None:
-        """Count the requests of these methods in a load; see `CountedMethods` for `methods` and its default."""
+        """Store the load in which the requests of the given methods are counted.
+
+        See `CountedMethods` for `methods` and its default.
+        """
         self._load = load
         self._trailer = OrcaTrailer(load)
         self._methods = CountedMethods(methods)
@@ -88,10 +91,10 @@ class RequestCounter(Protocol):
     """Counts running requests, like `ServiceLoad`."""
 
     def start_request(self) -> None:
-        """Add one request."""
+        """Increment the number of running requests."""
 
     def end_request(self) -> None:
-        """Remove one request."""
+        """Decrement the number of running requests."""
 
 
 class CountedRequest:
@@ -114,7 +117,7 @@ class CountedRequest:
         self._counter.end_request()
 
     def begin_call(self, _context: grpc.ServicerContext) -> None:
-        """Do nothing when the request's method begins. Subclasses override this."""
+        """A hook that is called when the request's method begins. It does nothing unless overridden."""
 
     def end_call(self, _context: grpc.ServicerContext, *, has_raised: bool) -> None:  # noqa: ARG002 - for subclasses
         """Stop counting the request, because its method has returned or raised."""
@@ -125,7 +128,7 @@ class CountedRequest:
 
 
 class _LoadReportingRequest(CountedRequest):
-    """A counted request whose response carries the load in a trailer."""
+    """A counted request whose response reports the service's load in a gRPC trailer."""
 
     def __init__(self, load: ServiceLoad, trailer: OrcaTrailer) -> None:
         super().__init__(load)
@@ -194,7 +197,7 @@ def _wrap_stream_response(behaviour: Callable[..., Any], count: CountedRequest) 
 
 
 def get_behaviour(handler: grpc.RpcMethodHandler[Any, Any]) -> Callable[..., Any]:
-    """Return the function of a method of any of the four kinds."""
+    """Return the function that implements a gRPC method handler, whether unary or streaming."""
     name, _ = _HANDLER_KINDS[_get_streaming_flags(handler)]
     behaviour: Callable[..., Any] = getattr(handler, name)
     return behaviour
@@ -203,7 +206,7 @@ def get_behaviour(handler: grpc.RpcMethodHandler[Any, Any]) -> Callable[..., Any
 def with_behaviour(
     handler: grpc.RpcMethodHandler[Any, Any], behaviour: Callable[..., Any]
 ) -> grpc.RpcMethodHandler[Any, Any]:
-    """Return the same method with another function, which runs on the same threads."""
+    """Return a copy of a gRPC method handler with another function, on the same thread pool."""
     threads = get_dedicated_pool(get_behaviour(handler))
     _, make = _HANDLER_KINDS[_get_streaming_flags(handler)]
     return make(
@@ -223,5 +226,7 @@ _HANDLER_KINDS: dict[tuple[bool, bool], tuple[str, Callable[..., grpc.RpcMethodH
     (True, False): ("stream_unary", grpc.stream_unary_rpc_method_handler),
     (True, True): ("stream_stream", grpc.stream_stream_rpc_method_handler),
 }
-"""For each kind of method (streams of requests, of responses): the handler's attribute with the function, and the
-function that makes such a handler."""
+"""The handler attribute and the handler factory for each kind of gRPC method.
+
+The key says whether the requests and the responses are streamed. The attribute holds the method's function.
+"""

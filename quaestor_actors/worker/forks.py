@@ -13,13 +13,13 @@ import threading
 
 
 class _ForkSignalGuard:
-    """Resets the signal handling of each child."""
+    """Resets the inherited signal handling in each forked child process."""
 
     def __init__(self) -> None:
         self.handler: object = None
-        """The server's handler of SIGTERM; None: no server has started in this process."""
+        """The server's SIGTERM handler, or None if no server has started in this process."""
         self._masks: dict[int, set[int | signal.Signals]] = {}
-        """The signals that each forking thread had blocked before."""
+        """The signal mask that each forking thread had before the fork, by thread id."""
         os.register_at_fork(
             before=self._block_signals, after_in_parent=self._restore_signal_mask, after_in_child=self._reset_in_child
         )
@@ -47,5 +47,5 @@ _fork_guard = _ForkSignalGuard()
 
 
 def keep_signals_from_children() -> None:
-    """Let no child inherit the current handler of SIGTERM, or the wake-up descriptor."""
+    """Make forked children drop the current SIGTERM handler and the signal wakeup descriptor."""
     _fork_guard.handler = signal.getsignal(signal.SIGTERM)

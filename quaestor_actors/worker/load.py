@@ -15,13 +15,13 @@ from quaestor_actors.worker.throughput import Throughput, ThroughputMeter
 
 TICKS_PER_SECOND = 10_000_000
 EPOCH_TICKS = 621_355_968_000_000_000
-"""1970-01-01 in .NET ticks: 100 ns since 0001-01-01, both UTC."""
+"""The Unix epoch in .NET ticks, which count units of 100 ns since 0001-01-01 UTC."""
 
 MAX_COUNT = 2**31 - 1
-"""The largest int32, the type in the report."""
+"""The largest request count that fits into the load report's int32 fields."""
 
 UNKNOWN_LOAD_RATE = -1.0
-"""The known load rate of a service without its own figure: the balancer computes one from the counts."""
+"""The value of `known_load_rate` that tells the balancer to compute the load from request counts."""
 
 NOTICEABLE_UTILIZATION = 0.02
 NOTICEABLE_MEMORY_PERCENT = 2.0
@@ -50,7 +50,7 @@ class ServiceLoad:
         machine: Callable[[], MachineUsage] | None = None,
         clock: Callable[[], float] = time.time,
     ) -> None:
-        """Start counting.
+        """Create the load of a service from its capacity and initial figures.
 
         Args:
             request_capacity: Requests that the service can work on at once; 0: the balancer sends it no clients.
@@ -79,7 +79,10 @@ class ServiceLoad:
         self._answered_requests = 0
         self._meter = ThroughputMeter()
         self.reports_orca = False
-        """Whether each response to a client carries the load by ORCA. `CountRequests` sets it."""
+        """Whether each response reports the load to the client in an ORCA trailer.
+
+        `CountRequests` sets this.
+        """
         self._utilization, self._memory_percent = server_utilization, server_memory_usage_percent
         if machine is not None:
             usage = machine()
@@ -87,12 +90,18 @@ class ServiceLoad:
 
     @property
     def is_measured(self) -> bool:
-        """Whether the machine's numbers are measured: the report can then change without an event."""
+        """Whether the machine's CPU and memory usage is measured for each report.
+
+        If so, the report can change without a change event.
+        """
         return self._machine is not None
 
     @property
     def known_load_rate(self) -> float:
-        """The service's own figure, used instead of the counts: 0 idle, 1 full; negative: use the counts."""
+        """The load that the service states itself, from 0 for idle to 1 for full.
+
+        It is used instead of the request counts. A negative value means that the counts are used.
+        """
         with self._lock:
             return self._known_load_rate
 
@@ -110,7 +119,10 @@ class ServiceLoad:
 
     @property
     def request_capacity(self) -> int:
-        """Requests that the service can work on at once; 0: the balancer sends it no clients."""
+        """The number of requests that the service can work on at once.
+
+        With 0, the balancer sends it no clients.
+        """
         with self._lock:
             return self._capacity
 
@@ -132,7 +144,7 @@ class ServiceLoad:
             return self._current_requests
 
     def start_request(self) -> None:
-        """Add a running request; `end_request` must follow."""
+        """Count the start of a request. `end_request` must follow."""
         with self._lock:
             self._advance_meter()
             self._current_requests += 1
@@ -141,7 +153,7 @@ class ServiceLoad:
         _notify_listeners(listeners)
 
     def end_request(self) -> None:
-        """Remove a running request.
+        """Count the end of a running request.
 
         Raises:
             ValueError: More requests ended than started.
@@ -156,7 +168,10 @@ class ServiceLoad:
         _notify_listeners(listeners)
 
     def add_failure(self) -> None:
-        """Record that a request failed, and not because of its client; `end_request` counts it as ended."""
+        """Count a request that has failed through no error of its client.
+
+        `end_request` still has to count it as ended.
+        """
         with self._lock:
             self._meter.failed_requests += 1
             # The request may never end.
@@ -164,7 +179,7 @@ class ServiceLoad:
         _notify_listeners(listeners)
 
     def add_answer(self) -> None:
-        """Record that a request has ended with OK, or with an error of its client. `CountRequests` calls this."""
+        """Count a request that has ended with OK or with a client error. `CountRequests` calls this."""
         with self._lock:
             self._answered_requests += 1
 
@@ -178,7 +193,7 @@ class ServiceLoad:
             self.end_request()
 
     def set_server_stats(self, *, utilization: float, memory_usage_percent: float = -1.0) -> None:
-        """Set the machine's numbers, in the units of the constructor.
+        """Set the machine's CPU utilization and memory usage, in the same units as the constructor.
 
         Raises:
             ValueError: A number is out of its range, or the numbers are measured.
@@ -195,7 +210,7 @@ class ServiceLoad:
         _notify_listeners(listeners)
 
     def measure_throughput(self) -> Throughput | None:
-        """Return how fast the service has worked lately; None: there were too few requests.
+        """Return the service's recent throughput, or None if there were too few requests.
 
         The service's own figure, if set, takes the place of the counts.
         """
@@ -204,7 +219,7 @@ class ServiceLoad:
             return self._meter.measure()
 
     def on_change(self, listener: Callable[[], None]) -> Callable[[], None]:
-        """Call a function after each change of the report; return a function that unsubscribes it.
+        """Register a callback for each change of the load report, and return a function to unsubscribe.
 
         The listener runs on the thread that made the change, without a lock, so it may call `report`. It must be quick
         and must not raise. One last call may still come while it is being unsubscribed.
@@ -219,13 +234,21 @@ class ServiceLoad:
         return end
 
     def _advance_meter(self) -> None:
-        """Measure the time until now, while holding the lock, before the load or the capacity changes."""
+        """Advance the throughput meter to the current time.
+
+        Call this with the lock held, before the load or the capacity changes.
+
+        Call this with the lock held, before the load or the capacity changes.
+        """
         known = self._known_load_rate
         running = self._current_requests if known < 0 else known * self._capacity
         self._meter.advance_to(monotonic(), running=running, capacity=self._capacity)
 
     def _record_change(self) -> tuple[Callable[[], None], ...]:
-        """Record the time of a change while holding the lock; return the listeners to notify without it."""
+        """Record the time of a change, and return the listeners to notify.
+
+        Call this with the lock held, and notify the listeners after releasing it.
+        """
         self._changed_ticks = EPOCH_TICKS + int(self._clock() * TICKS_PER_SECOND)
         return self._listeners
 
@@ -245,7 +268,7 @@ class ServiceLoad:
         _notify_listeners(listeners)
 
     def report(self) -> load_reporting_pb2.LoadReportResponse:
-        """Return the current load as a message."""
+        """Return the current load as a protobuf load report."""
         self._measure_machine()
         with self._lock:
             return load_reporting_pb2.LoadReportResponse(

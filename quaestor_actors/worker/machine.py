@@ -27,14 +27,16 @@ class MachineUsage:
 
 
 class Machine:
-    """Measures the machine with psutil, at most once a second. One `Machine` can serve several `ServiceLoad`s.
+    """Measures the machine's CPU and memory usage with psutil, at most once a second.
+
+    One `Machine` can serve several `ServiceLoad`s.
 
     It measures when it is called, and has no thread. The utilisation is that since the previous measurement, so the
     first one is 0.
     """
 
     def __init__(self, *, clock: Callable[[], float] = time.monotonic) -> None:
-        """Start the first period.
+        """Take the baseline reading of the CPU times and the memory usage.
 
         Args:
             clock: Returns monotonic seconds.

@@ -1,4 +1,4 @@
-"""ORCA: a service tells gRPC's own clients how fast it works, and they send it requests accordingly.
+"""Reports a service's throughput to gRPC's own clients with ORCA, so that they can weight servers.
 
 A client computes the weight of a server as requests per second / utilization:
 https://github.com/grpc/proposal/blob/master/A58-client-side-weighted-round-robin-lb-policy.md
@@ -21,19 +21,25 @@ from quaestor_actors.rpc import orca_pb2
 from quaestor_actors.worker.load import ServiceLoad
 
 TRAILER_KEY = "endpoint-load-metrics-bin"
-"""The key in the trailing metadata: https://github.com/grpc/proposal/blob/master/A51-custom-backend-metrics.md"""
+"""The key of the gRPC trailer that has the ORCA load report.
+
+See https://github.com/grpc/proposal/blob/master/A51-custom-backend-metrics.md
+"""
 
 ORCA_SERVICE = "xds.service.orca.v3.OpenRcaService"
 
 REFRESH_INTERVAL_S = 0.1
-"""The seconds between two rebuilds of a report, and the minimum between two out-of-band reports."""
+"""The seconds for which an ORCA report is cached, and the minimum between two streamed reports."""
 
 MAX_SENDERS = 16
-"""The most threads that send out-of-band reports. Only a client that does not read occupies one for long."""
+"""The maximum number of threads that send streamed ORCA reports.
+
+Only a client that does not read occupies one for long.
+"""
 
 
 def build_orca_report(loads: Collection[ServiceLoad]) -> bytes:
-    """Return the report of the services of one server together; empty: they had too few requests."""
+    """Return the combined ORCA report of a server's services, or b"" if they had too few requests."""
     capacity = sum(load.request_capacity for load in loads)
     measured = [throughput for load in loads if load.reports_orca and (throughput := load.measure_throughput())]
     if not capacity or not measured:
@@ -46,17 +52,17 @@ def build_orca_report(loads: Collection[ServiceLoad]) -> bytes:
 
 
 class OrcaTrailer:
-    """The report of a service in trailing metadata, made anew from time to time. Thread-safe."""
+    """Provides a service's ORCA load report as trailing metadata, cached briefly. Thread-safe."""
 
     def __init__(self, load: ServiceLoad) -> None:
-        """Report this load."""
+        """Store the load to report, and mark it as reported through ORCA."""
         load.reports_orca = True
         self._load = load
         self._made_at = 0.0
         self._metadata: tuple[tuple[str, bytes], ...] = ()
 
     def __call__(self) -> tuple[tuple[str, bytes], ...]:
-        """Return the metadata; empty: there is nothing to report."""
+        """Return the trailing metadata with the load report, or an empty tuple if there is none."""
         now = monotonic()
         if now - self._made_at >= REFRESH_INTERVAL_S:
             self._made_at = now
@@ -66,12 +72,15 @@ class OrcaTrailer:
 
 
 def parse_report_interval(request: orca_pb2.OrcaLoadReportRequest) -> float:
-    """Return how many seconds a client wants between two reports, within the limit."""
+    """Return the seconds between ORCA reports that a client asks for, raised to the minimum."""
     return max(REFRESH_INTERVAL_S, request.report_interval.seconds + request.report_interval.nanos / 1e9)
 
 
 def build_orca_service(behaviour: Callable[..., Any]) -> grpc.GenericRpcHandler:
-    """Return the service with this method, for a server of either kind. Only the method sends and encodes reports."""
+    """Return the gRPC handler of the ORCA service, for a synchronous or an asyncio server.
+
+    The given method alone encodes and sends the reports.
+    """
     handler: grpc.RpcMethodHandler[Any, Any] = grpc.unary_stream_rpc_method_handler(
         behaviour, request_deserializer=orca_pb2.OrcaLoadReportRequest.FromString
     )
@@ -79,7 +88,7 @@ def build_orca_service(behaviour: Callable[..., Any]) -> grpc.GenericRpcHandler:
 
 
 class _OrcaSubscriber:
-    """A client that gets reports out of band."""
+    """A client that has subscribed to a stream of ORCA load reports."""
 
     def __init__(self, send: Callable[[bytes], None], interval_s: float) -> None:
         self.send = send
@@ -88,7 +97,7 @@ class _OrcaSubscriber:
 
 
 class OrcaStreamHandler:
-    """The method of the service on a synchronous server. Any number of clients may watch, and none takes a thread.
+    """Streams ORCA load reports from a synchronous server, without a thread for each client.
 
     gRPC finds by the attributes how to run it: it gets a third argument, which sends a report, and the call continues
     after the method has returned.
@@ -97,7 +106,7 @@ class OrcaStreamHandler:
     experimental_non_blocking = True
 
     def __init__(self, loads: Collection[ServiceLoad]) -> None:
-        """Report these loads."""
+        """Store the loads to report, and create the pool of sender threads."""
         self._loads = loads
         self._watchers: set[_OrcaSubscriber] = set()
         self._watchers_condition = threading.Condition()
@@ -107,7 +116,7 @@ class OrcaStreamHandler:
     def __call__(
         self, request: orca_pb2.OrcaLoadReportRequest, context: grpc.ServicerContext, send: Callable[[bytes], None]
     ) -> None:
-        """Send the first report, and leave the others to the timer thread."""
+        """Subscribe a client and send its first report. The timer thread schedules the later ones."""
         watcher = _OrcaSubscriber(send, parse_report_interval(request))
         with self._watchers_condition:
             self._watchers.add(watcher)

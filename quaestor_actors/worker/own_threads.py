@@ -1,4 +1,4 @@
-"""Dedicated threads for single methods of a server, so that they never wait for its other requests."""
+"""Dedicated thread pools for single gRPC methods, so that they never wait for other requests."""
 
 from __future__ import annotations
 
@@ -21,19 +21,19 @@ def assign_thread_pools(servicer: Servicer, **threads: ThreadPoolExecutor) -> Se
 
 
 class BehaviourWithPool:
-    """A method's function with its own threads.
+    """Wraps the function of a gRPC method so that gRPC runs it on a dedicated thread pool.
 
     gRPC finds the threads by an attribute of the function. A bound method cannot have attributes, so this object
     wraps it.
     """
 
     def __init__(self, behaviour: Callable[[Any, Any], Any], threads: ThreadPoolExecutor) -> None:
-        """Run a function on these threads."""
+        """Store the function and the thread pool on which gRPC is to run it."""
         self._behaviour = behaviour
         self.experimental_thread_pool = threads
 
     def __call__(self, request: Any, context: Any) -> Any:
-        """Call the function."""
+        """Call the wrapped function of the gRPC method."""
         return self._behaviour(request, context)
 
 
@@ -44,7 +44,7 @@ def get_dedicated_pool(behaviour: Callable[..., Any]) -> ThreadPoolExecutor | No
 
 
 class RequestExecutor(Executor):
-    """The executor of a server's requests. It passes calls of methods with dedicated threads to those threads.
+    """A server's executor, which sends calls of methods with a dedicated thread pool to that pool.
 
     gRPC knows these methods by the attribute of `BehaviourWithPool`. An interceptor that wraps a method's function
     loses it, as OpenTelemetry's does. Health checks would then wait for requests, and watchers occupy all threads. So
@@ -53,12 +53,12 @@ class RequestExecutor(Executor):
     """
 
     def __init__(self, default_pool: Executor) -> None:
-        """Run all other calls on these threads."""
+        """Store the default pool, which runs all calls that have no dedicated pool."""
         self._default_pool = default_pool
         self.next_call_pool: ThreadPoolExecutor | None = None
-        """The dedicated thread pool of the next call; None: it has none."""
+        """The dedicated thread pool for the next submitted call, or None for the default pool."""
 
     def submit(self, function: Callable[..., T], /, *arguments: Any, **named: Any) -> Future[T]:
-        """Run a call on its threads."""
+        """Submit a call to its dedicated thread pool, or else to the default pool."""
         dedicated_pool, self.next_call_pool = self.next_call_pool, None
         return (self._default_pool if dedicated_pool is None else dedicated_pool).submit(function, *arguments, **named)

@@ -1,4 +1,7 @@
-"""The gRPC service that reports loads to the balancer: on request (`ReportLoad`) or at each change (`WatchLoad`)."""
+"""The gRPC service that reports loads to the balancer.
+
+`ReportLoad` reports on request, and `WatchLoad` at each change.
+"""
 
 from __future__ import annotations
 
@@ -22,22 +25,25 @@ If a status message exceeds the client's limit, the client gets another error in
 """
 
 MAX_WATCHERS = 64
-"""The maximum number of watchers, which are balancer processes. Further ones have to use `ReportLoad`."""
+"""The maximum number of balancer processes that may stream load reports with `WatchLoad`.
+
+Further ones have to use `ReportLoad`.
+"""
 
 SPARE_THREADS = 2
 """The number of extra threads that refuse further watchers when all slots are taken."""
 
 COALESCE_S = 0.005
-"""The time after a message within which changes are collected and sent together."""
+"""The seconds after a load report during which further changes are collected into one report."""
 
 KEEP_ALIVE_S = 30.0
-"""The time after which an unchanged report is repeated.
+"""The seconds after which an unchanged load report is sent again.
 
 A shorter time would cost a balancer with a thousand idle workers too much.
 """
 
 REPEAT_JITTER = 0.25
-"""The largest fraction of the keep-alive time by which a repetition may come earlier."""
+"""The largest fraction of the keep-alive interval by which a repeated report may come early."""
 
 TOO_MANY_WATCHERS = f"{MAX_WATCHERS} watchers already; use ReportLoad instead"
 
@@ -50,7 +56,7 @@ class LoadsByService:
     """The loads that a server reports, by service name, in one scope."""
 
     def __init__(self, loads: Mapping[str, ServiceLoad], *, scope: str) -> None:
-        """Report these loads; the mapping is read at every call."""
+        """Store the loads and their scope. The mapping is read again at every call."""
         self._loads = loads
         self._scope = scope
 
@@ -68,17 +74,17 @@ class LoadsByService:
 
 
 class LoadReportPacer:
-    """Decides what one watcher gets next, and when."""
+    """Decides when the next load report is sent to one watching balancer."""
 
     def __init__(self, load: ServiceLoad, *, keep_alive_s: float) -> None:
-        """Start; the watcher has not received anything yet."""
+        """Create the pacer for a watcher that has not received a report yet."""
         self._load = load
         self._keep_alive_s = keep_alive_s
         self._last_report: load_reporting_pb2.LoadReportResponse | None = None
         self._repeat_at = 0.0
 
     def poll_update(self) -> load_reporting_pb2.LoadReportResponse | None:
-        """Return the current report if it has changed or its repetition is due; else None."""
+        """Return the current load report if it has changed or a keep-alive is due, and otherwise None."""
         report = self._load.report()
         now = time.monotonic()
         if report == self._last_report and now < self._repeat_at:
@@ -95,7 +101,9 @@ class LoadReportPacer:
 
 
 class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
-    """Reports the load of each service; for unknown services, the protocol demands the status OUT_OF_RANGE.
+    """The gRPC service that reports the load of each service to balancers.
+
+    For unknown services, the protocol demands the status OUT_OF_RANGE.
 
     For a synchronous server. Watchers have their own threads, so they take none from the requests.
     """
@@ -103,7 +111,7 @@ class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
     def __init__(
         self, loads: Mapping[str, ServiceLoad], *, scope: str = "", keep_alive_s: float = KEEP_ALIVE_S
     ) -> None:
-        """Report these loads.
+        """Store the loads to report, and create the watchers' thread pool.
 
         Args:
             loads: By service name; read at every call.

@@ -1,4 +1,4 @@
-"""Counts the result of a call in a `ServiceLoad`, as its client sees it."""
+"""Counts each call in a `ServiceLoad` as answered or failed, from the client's point of view."""
 
 from __future__ import annotations
 
@@ -11,21 +11,21 @@ from quaestor_actors.worker.load import ServiceLoad
 
 DEADLINE_SLACK_S = 0.02
 DEADLINE_SLACK_FRACTION = 0.05
-"""The fraction of the timeout before the deadline within which a call that its client leaves has timed out.
+"""The fraction of a call's timeout by which a client may disconnect early and still count as timed out.
 
 The slack is at least `DEADLINE_SLACK_S`. A client's deadline passes before the server's, because gRPC rounds a timeout
 up and the request takes time.
 """
 
 NO_DEADLINE_S = 1e9
-"""The remaining time above which a synchronous server's call has no deadline."""
+"""The remaining seconds above which a call on a synchronous server counts as having no deadline."""
 
 
 class CallResult:
-    """The result of one call, which counts once. Thread-safe."""
+    """Counts one call as answered or failed in a `ServiceLoad`, at most once. Thread-safe."""
 
     def __init__(self, load: ServiceLoad, remaining_s: float | None) -> None:
-        """Begin a call that has this time left."""
+        """Start timing a call that has `remaining_s` seconds until its deadline."""
         self._pending_load = [load]
         self._remaining_s = None if remaining_s is None or remaining_s > NO_DEADLINE_S else remaining_s
         self._began_at = monotonic()
@@ -36,7 +36,10 @@ class CallResult:
         return self._remaining_s is not None
 
     def count_status(self, code: grpc.StatusCode | None) -> None:
-        """Count the method's final status; None: OK. After the deadline, any status counts as a failure."""
+        """Count the call as answered or failed according to its final status, where None means OK.
+
+        After the deadline, any status counts as a failure.
+        """
         is_late = self._remaining_s is not None and monotonic() >= self._began_at + self._remaining_s
         if (load := self._claim_load()) is None:
             return
@@ -46,7 +49,10 @@ class CallResult:
             load.add_answer()
 
     def count_client_disconnect(self) -> None:
-        """Count a client that has left before the method ended: as a failure at the deadline, and else not at all."""
+        """Count the call as failed if its client has disconnected at the deadline.
+
+        If the client has left earlier, the call is not counted at all.
+        """
         load, remaining_s = self._claim_load(), self._remaining_s
         if load is None or remaining_s is None:
             return

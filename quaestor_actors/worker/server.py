@@ -1,4 +1,7 @@
-"""The gRPC server of a balanced service: health, load, reflection, and graceful shutdown."""
+"""A gRPC server for a balanced service, with health checks, load reports and graceful shutdown.
+
+It also offers reflection.
+"""
 
 from __future__ import annotations
 
@@ -46,17 +49,23 @@ CONTROL_THREADS = 2
 """The number of threads for health checks and load requests, which take no time."""
 
 MAX_HEALTH_WATCHERS = MAX_WATCHERS
-"""The most health watchers (balancers, or a cluster's prober). Further ones wait until one leaves."""
+"""The maximum number of clients that watch the server's health, such as balancers or a prober.
+
+Further ones wait until one leaves.
+"""
 
 FLUSH_DELAY_S = 0.2
-"""The time after the last running request in which responses reach their clients.
+"""The seconds that shutdown waits after the last request, so that responses reach their clients.
 
 Meanwhile, clients that a balancer has just sent here are still refused: gRPC would answer them with CANCELLED, which is
 not retried at another location.
 """
 
 CLOSE_GRACE_S = 0.02
-"""The time for connections to close cleanly. Without it, gRPC ends them with an error that clients log."""
+"""The seconds that connections get to close cleanly at shutdown.
+
+Without them, gRPC ends the connections with an error that clients log.
+"""
 
 WHOLE_SERVER = ""
 """The service name that stands for the whole server in health checks."""
@@ -73,7 +82,7 @@ _REUSE_PORT = "grpc.so_reuseport"
 
 
 class WorkerServer:
-    """A synchronous gRPC server whose services are watched and balanced.
+    """A synchronous gRPC server that reports its health and load to the cluster and its balancers.
 
     A balanced service needs ten lines:
 
@@ -200,7 +209,7 @@ class WorkerServer:
         )
 
     def set_serving(self, *, is_serving: bool, service_name: str | None = None) -> None:
-        """Set the health of one service; None: of all services and the whole server."""
+        """Set the health status of one service, or of all services and the whole server if none is named."""
         status = health_pb2.HealthCheckResponse.ServingStatus
         for name in self._health_service_names if service_name is None else (service_name,):
             self.health.set(name, status.SERVING if is_serving else status.NOT_SERVING)
@@ -246,7 +255,9 @@ def list_control_services(*, has_administration: bool) -> list[str]:
 
 
 class AdmissionInterceptor(grpc.ServerInterceptor):
-    """Refuses new requests while the server ends or is full, except for health and load. Must be the first interceptor.
+    """Refuses new requests while the server is shutting down or at its concurrency limit.
+
+    Health and load calls are exempt. This must be the first interceptor.
 
     gRPC's own `stop` is not enough. It answers calls that have just arrived with CANCELLED, which clients do not retry
     at another location. And it can only wait for a fixed time, because the streams of watchers never end. gRPC's
@@ -261,7 +272,7 @@ class AdmissionInterceptor(grpc.ServerInterceptor):
         limit: int | None,
         counters: Sequence[CountRequests],
     ) -> None:
-        """Accept requests.
+        """Create the interceptor in the state in which it accepts requests.
 
         Args:
             refusal_pool: Refusals run on these threads, so they need not wait for running requests.
@@ -285,7 +296,7 @@ class AdmissionInterceptor(grpc.ServerInterceptor):
         self._is_accepting = False
 
     def wait_until_finished(self, timeout_s: float) -> bool:
-        """Wait until all requests are done and their responses sent; return False after the timeout."""
+        """Wait until all requests are done and their responses sent, and return False on timeout."""
         deadline = time.monotonic() + timeout_s
         return all(
             each.wait_until_empty(deadline - time.monotonic())
@@ -328,7 +339,10 @@ class AdmissionInterceptor(grpc.ServerInterceptor):
 
 
 class _PoolSelectingInterceptor(grpc.ServerInterceptor):
-    """Records the dedicated threads of a call's method. Must be the last interceptor, which sees the method."""
+    """Tells the executor which dedicated thread pool, if any, a call's method uses.
+
+    This must be the last interceptor, which is the one that sees the method.
+    """
 
     def __init__(self, threads: RequestExecutor) -> None:
         self._threads = threads
@@ -344,7 +358,7 @@ class _PoolSelectingInterceptor(grpc.ServerInterceptor):
 
 
 class _RunningRequestCounter:
-    """The number of running requests."""
+    """A thread-safe counter of running requests that can wait until it reaches zero."""
 
     def __init__(self) -> None:
         self.count = 0
@@ -365,7 +379,7 @@ class _RunningRequestCounter:
 
 
 def _wrap_until_response_sent(behaviour: Callable[..., Any], running: _RunningRequestCounter) -> Callable[..., Any]:
-    """Count a call a second time, until gRPC has sent its response."""
+    """Wrap a method's function so that each call is counted until gRPC has sent its response."""
 
     def count_until_sent(request: Any, context: grpc.ServicerContext) -> Any:
         sending = CountedRequest(running)
@@ -386,7 +400,10 @@ def _build_refusal_handler(code: grpc.StatusCode, reason: str) -> grpc.RpcMethod
 
 
 def with_port_sharing(options: Options | None) -> Options:
-    """Return a server's options. Unless they say otherwise, only a member of a cluster shares its port."""
+    """Return the server options with `grpc.so_reuseport` added, unless they already set it.
+
+    By default, only a member of a cluster shares its port.
+    """
     given = tuple(options or ())
     return given if _REUSE_PORT in dict(given) else (*given, (_REUSE_PORT, int(shared_port.MAY_SHARE_PORT)))
 
@@ -430,7 +447,9 @@ def listen_on_all_addresses(
 
 
 def _is_bindable(family: int, host: str, *, port: int, is_shared: bool) -> bool:
-    """Return False if this machine does not have the address; raise OSError if binding fails for another reason.
+    """Return whether an address can be bound, or False if this machine does not have it.
+
+    This raises OSError if binding fails for another reason.
 
     gRPC would only report that it failed, and write its own lines to stderr.
     """

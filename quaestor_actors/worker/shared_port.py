@@ -1,4 +1,4 @@
-"""What a server does with its port before it ends.
+"""Moves the connections of a stopping server's port to its successor, which shares the port.
 
 A member may share it with its successor while one replaces the other (SO_REUSEPORT). Linux spreads new connections over
 all processes that listen. So a server that ends would get, and refuse, half of them. From then on, a filter sends all
@@ -16,33 +16,44 @@ from contextlib import suppress
 from functools import partial
 
 MAY_SHARE_PORT = "QUAESTOR_MEMBER" in os.environ
-"""Whether this process is a member of a cluster, which checks its port before each start.
+"""Whether the server may share its port with SO_REUSEPORT, which only a member of a cluster may.
+
+A cluster checks a member's port before each start.
 
 Otherwise, a second server on a taken port must fail, not silently get half of the requests.
 """
 
 _ATTACH_FILTER, _DETACH_FILTER = 51, 68
-"""SO_ATTACH_REUSEPORT_CBPF and SO_DETACH_REUSEPORT_BPF, which the module `socket` does not name."""
+"""The socket options that attach and detach a SO_REUSEPORT filter.
+
+The module `socket` does not name them.
+"""
 
 _SHARED_LISTENER_OPTIONS = (socket.SO_ACCEPTCONN, socket.SO_REUSEPORT)
 
 _SUCCESSOR_FILTER = struct.pack("HBBI", 0x06, 0, 0, 1)
-"""The program `return 1`: the second socket that listens. If there is none, Linux ignores the program."""
+"""The BPF program `return 1`, which sends connections to the second socket that listens on a port.
+
+If there is no such socket, Linux ignores the program.
+"""
 
 
 def route_to_successor(port: int) -> None:
-    """Send new connections to the successor, if there is one."""
+    """Send all new connections on a shared port to the successor process, if there is one."""
     program = ctypes.create_string_buffer(_SUCCESSOR_FILTER)
     _set_listener_option(port, _ATTACH_FILTER, struct.pack("HP", 1, ctypes.addressof(program)))
 
 
 def spread_evenly(port: int) -> None:
-    """Spread new connections over all processes again: the next successor must not get all of them at once."""
+    """Spread new connections over all processes on the port again.
+
+    The next successor must not get all of them at once.
+    """
     _set_listener_option(port, _DETACH_FILTER, struct.pack("i", 0))
 
 
 def close_connections(port: int) -> None:
-    """Refuse new connections, and end the open ones.
+    """Stop accepting connections on a port, and close the open ones.
 
     When gRPC's server stops, it answers requests that have just arrived with CANCELLED, which no client retries. With
     an ended connection, a request has not reached a server, and clients try another one.
@@ -70,7 +81,9 @@ def _set_listener_option(port: int, option: int, value: bytes) -> None:
 
 
 def _iter_sockets(port: int) -> Iterator[tuple[int, socket.socket]]:
-    """Yield the sockets of this process with this local port, and their descriptors. gRPC does not tell them.
+    """Yield the descriptor and a copy of each socket of this process that has the given local port.
+
+    gRPC does not expose its sockets.
 
     Each one is a copy that is closed before the next one.
     """

@@ -1,4 +1,4 @@
-"""How fast a service has worked lately: ended and failed requests, and how many it worked on.
+"""Measures a service's recent rates of ended and failed requests, and its utilisation.
 
 Only the time in which it had requests counts. So after an idle period the first few requests do not decide about its
 speed.
@@ -10,7 +10,7 @@ from collections import deque
 from typing import NamedTuple
 
 SAMPLE_INTERVAL_S = 0.1
-"""The seconds between two samples of the counts."""
+"""The seconds between two samples of the request counters."""
 
 MIN_WINDOW_S = 3.0
 MAX_WINDOW_S = 60.0
@@ -23,7 +23,7 @@ clients to and fro between equal servers.
 ENOUGH_REQUESTS = 600
 
 FIRST_REPORT_S = 1.0
-"""The window that suffices for a server that has just started, instead of `MIN_WINDOW_S`."""
+"""The minimum measurement window for a server that has just started, instead of `MIN_WINDOW_S`."""
 
 MIN_REQUESTS = 10
 """The minimum number of ended requests for a measurement. Fewer say nothing about the speed."""
@@ -44,25 +44,28 @@ class Throughput(NamedTuple):
     failed_per_s: float
     """The failed requests per second. They are included in `ended_per_s`."""
     busy: float
-    """The part of the capacity in use, in requests."""
+    """The mean number of requests that the service was working on during the window."""
 
 
 class _CountSample(NamedTuple):
-    """A sample of the counts since the start."""
+    """The cumulative request counters at one point in time."""
 
     at: float
     """The time of the sample, counting only seconds in which there were requests."""
     ended_requests: int
     failed_requests: int
     busy_s: float
-    """The sum of the times of all requests so far; a waiting one counts less."""
+    """The total seconds spent on all requests so far, in which waiting time has a lower weight."""
 
 
 class ThroughputMeter:
-    """Measures the throughput of a service. The caller brings the time, in monotonic seconds, and a lock."""
+    """Measures the throughput of a service.
+
+    The caller passes in the time, in monotonic seconds, and holds a lock.
+    """
 
     def __init__(self) -> None:
-        """Start with no request."""
+        """Create a meter whose counters are all zero."""
         self.ended_requests = 0
         self.failed_requests = 0
         self._busy_s = 0.0
@@ -72,7 +75,10 @@ class ThroughputMeter:
         self._samples: deque[_CountSample] = deque()
 
     def advance_to(self, now: float, *, running: float, capacity: int) -> None:
-        """Record how many requests were running since the previous call. Call this before that number changes."""
+        """Account for the requests that were running since the last update.
+
+        Call this before their number changes.
+        """
         if self._samples and running:
             self._worked_s += now - self._last_update_at
             in_work = min(running, capacity)
@@ -85,7 +91,7 @@ class ThroughputMeter:
                 self._samples.popleft()
 
     def measure(self) -> Throughput | None:
-        """Return the throughput up to the last call of `advance_to`; None: there were too few requests."""
+        """Return the throughput up to the last `advance_to`, or None if there were too few requests."""
         for sample in reversed(self._samples):
             period_s = self._worked_s - sample.at
             if period_s >= MIN_WINDOW_S and self.ended_requests - sample.ended_requests >= ENOUGH_REQUESTS:

@@ -1,1 +1,1 @@
-"""The supervisor of one agent, and the prober of its members."""
+"""The actors that supervise one agent and check the health of its members."""

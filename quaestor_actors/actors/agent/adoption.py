@@ -17,9 +17,9 @@ def adopt_members(
     recorded_group: AgentState,
     reconfiguration: MembersReconfigured,
 ) -> GroupStep:
-    """Watch the members that still run, and kill their duplicates.
+    """Adopt the members that the agent's previous supervisor left running, and kill their duplicates.
 
-    Return the group to continue with, and the effects that the previous supervisor may not have performed.
+    Return the agent's state to continue with, and the effects that the previous supervisor may not have performed.
     """
     plan = plan_adoption(
         recorded_group,

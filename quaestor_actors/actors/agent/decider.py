@@ -1,4 +1,7 @@
-"""Calls the pure decisions about an agent: `core.agent.group` for a service, `core.job.runs` for a job."""
+"""Feeds an agent's events to its pure state machine.
+
+That is `core.agent.group` for a service, and `core.job.runs` for a job.
+"""
 
 from __future__ import annotations
 
@@ -25,14 +28,17 @@ WAKE_KEY = "deadlines"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DecisionMoment:
-    """The time and the random number of one decision."""
+    """The current time and the random number that are passed to one call of an agent's state machine."""
 
     now: float
     draw: float
 
 
 class AgentDecider:
-    """Supplies each decision with the time, the rules and the free start slots, and schedules the next one."""
+    """Calls an agent's state machine with the time, the supervision rules and the free start slots.
+
+    It also schedules the next call.
+    """
 
     def __init__(
         self,
@@ -43,18 +49,21 @@ class AgentDecider:
         log_directory: Path,
         ring: EventRing,
     ) -> None:
-        """Load the record of the agent if it is a job. The owner gets `WAKE_KEY` when a decision is due."""
+        """Create the decider, and load the job's run history if the agent is a job.
+
+        The owner gets `WAKE_KEY` when a decision is due.
+        """
         self._owner = owner
         self._specs = specs
         self._starts = starts
         self._log_directory = log_directory
         self._ring = ring
         self.job: JobRuns | None = None
-        """The runs of the job, or None if the agent is a service."""
+        """The manager of the job's runs, or None if the agent is a service."""
         self.sync_job()
 
     def sync_job(self) -> None:
-        """Create, update or drop `job`, as the current plan requires."""
+        """Create, update or drop the manager of job runs, depending on whether the agent is now a job."""
         plan = self._specs.plan
         if plan.spec.job is None:
             self.job = None
@@ -72,7 +81,10 @@ class AgentDecider:
         return DecisionMoment(now=self._owner.env.clock(), draw=self._owner.env.random_fraction())
 
     def decide(self, group: AgentState, events: Sequence[Event], at: DecisionMoment) -> GroupStep:
-        """Return the group after these events, and the effects. Other agents get the start slots that it frees."""
+        """Apply events to the agent's state, and return the new state and the effects to perform.
+
+        Other agents get the start slots that this frees.
+        """
         limiter = self._owner.get_shared_part(HostStartLimiter) if self._specs.plan.rules.needs_start_slot else None
         if self.job is not None:
             group, effects = self.job.decide(group, events, at.now, at.draw)
@@ -86,6 +98,6 @@ class AgentDecider:
         return group, effects
 
     def schedule_next_decision(self, group: AgentState) -> None:
-        """Wake up the owner when time alone next changes the group or the job."""
+        """Schedule a wakeup of the supervisor for the next deadline of the agent or its job."""
         times = (find_next_deadline(group), None if self.job is None else self.job.next_check_at)
         self._owner.wake_at(WAKE_KEY, min((at for at in times if at is not None), default=None))

@@ -1,4 +1,4 @@
-"""Starts an agent's members, and defers those that must not run while another process does, here or elsewhere."""
+"""Starts an agent's members, and defers a start that conflicts with a process on any host."""
 
 from __future__ import annotations
 
@@ -29,22 +29,30 @@ from quaestor_actors.core.spec import AgentSpec
 
 WAKE_KEY = "ports"
 PORT_POLL_INTERVAL_S = 0.05
-"""The interval between two checks of a port that a start waits for: nothing reports that it has become free.
+"""The seconds between two checks of a taken port that a member's start waits for.
+
+Nothing reports that the port has become free.
 
 The children of a member may keep the port a moment longer than the member.
 """
 
 SpawnResults = Mapping[SpawnProcess, MemberFactReported]
-"""The result of each start that was performed before the decision that asks for it."""
+"""The outcome of each process start that was performed early, before the state machine asked for it."""
 
 
 class DeferredStarts:
-    """The member starts of one agent. They may wait for a port, for the end of orphans, or for another host."""
+    """Starts the members of one agent, and defers the starts that have to wait.
+
+    A start may wait for a port, for the end of orphans, or for another host.
+    """
 
     def __init__(
         self, owner: TreeActor, specs: AgentSpecifications, processes: MemberProcesses, orphans: MemberOrphans
     ) -> None:
-        """Store the other parts. The owner gets `WAKE_KEY` while a start waits for a port."""
+        """Create the starter with no deferred starts.
+
+        The owner gets `WAKE_KEY` while a start waits for a port.
+        """
         self._owner = owner
         self._specs = specs
         self._processes = processes
@@ -69,13 +77,19 @@ class DeferredStarts:
         return MemberFactReported(member_id=effect.member_id, fact=fact)
 
     def start_replacements(self, exits: Iterable[MemberExit], group: AgentState, now: float) -> SpawnResults:
-        """Start the replacements that the decision on these exits will ask for, and return the facts about them."""
+        """Restart members that have just exited, ahead of the state machine, and return the outcomes.
+
+        Only the replacements that the decision on these exits will ask for are started.
+        """
         facts = {each.member_id: each.fact for each in exits}
         starts = predict_immediate_starts(group, facts, now, self._specs.plan.rules)
         return {effect: self.start(effect, group) for effect in starts}
 
     def end_orphans(self, effect: EndOrphans) -> None:
-        """End the orphans of a stopped member. With `neverRunTwice`, search for them at once."""
+        """End the orphaned processes of a stopped member.
+
+        With `neverRunTwice`, they are searched for at once.
+        """
         if self._specs.plan.spec.never_run_twice and effect.incarnation is None:
             self._signal_orphans(effect.member_id, signal.SIGKILL if effect.force else self._specs.stop_signal)
         else:
@@ -110,13 +124,19 @@ class DeferredStarts:
         return fact
 
     def observe_events(self, group: AgentState, events: Iterable[Event], now: float) -> None:
-        """Update the floating step with the events on which the group is about to decide."""
+        """Apply the agent's next events to the state of its floating one-off step.
+
+        Call this before the agent's state machine decides on them.
+        """
         is_step = self._specs.plan.spec.step_digest or self.step.token is not None
         if is_step and (member := group.members.get(self._step_member_id)) is not None:
             self.step = floating_step.apply_events(self.step, member, events, now, self._specs.plan.rules)
 
     def retry_deferred(self, group: AgentState) -> list[MemberFactReported]:
-        """Retry the deferred starts, and return the new facts about them. Call this after decisions."""
+        """Retry the deferred member starts, and return the outcomes that have changed.
+
+        Call this after decisions.
+        """
         waiting, self._deferred_spawns, facts = self._deferred_spawns, {}, []
         for effect, before in waiting.items():
             if not self._is_still_wanted(effect, group):
@@ -138,7 +158,7 @@ class DeferredStarts:
         return self._owner.env.ports.is_taken(self._specs.select_start_spec(effect.member_id, group).host_name, port)
 
     def _is_still_wanted(self, effect: SpawnProcess, group: AgentState) -> bool:
-        """Return whether a member still waits for this start, and no other specification has come meanwhile."""
+        """Return whether a member still waits for this deferred start, with an unchanged specification."""
         member = group.find_process(effect.member_id)
         if member is None or not member.is_deferred or member.incarnation != effect.incarnation:
             return False

@@ -1,4 +1,4 @@
-"""Decides whether an agent's members may start: its dependencies are met, and the machine has their prerequisites.
+"""Holds back an agent's members until its dependencies are met and the host has their prerequisites.
 
 A missing program or directory does not count as a failed start. It may appear at any time, so the gate polls for it
 until it does.
@@ -23,7 +23,10 @@ POLL_INTERVAL_S = 2.0
 
 
 class AgentGate:
-    """The gate of one agent; its methods return the events for the agent's group."""
+    """Holds back an agent's members until their dependencies and prerequisites are met.
+
+    Its methods return events for the agent's state machine.
+    """
 
     def __init__(self, owner: TreeActor, specs: AgentSpecifications, *, is_open: bool) -> None:
         """Create the gate without checking the machine.
@@ -37,21 +40,27 @@ class AgentGate:
         self._specs = specs
         self._are_dependencies_met = is_open
         self.blocking_reason = ""
-        """The sentence that names a missing prerequisite, or says why the root holds the agent; else empty."""
+        """The reason why the agent's members may not start, or empty if nothing blocks them.
+
+        It names a missing prerequisite, or says why the root holds the agent.
+        """
         self._is_prerequisite_missing = False
 
     @property
     def is_open(self) -> bool:
-        """Whether members may start."""
+        """Whether the agent's members may start."""
         return self._are_dependencies_met and not self.blocking_reason
 
     def open(self) -> tuple[Event, ...]:
-        """Record that the agent's dependencies are met, and return the events that follow."""
+        """Record that the agent's dependencies are met, and return the resulting events."""
         self._are_dependencies_met = True
         return () if self.blocking_reason else (GateOpened(),)
 
     def check_prerequisites(self) -> tuple[Event, ...]:
-        """Check that the machine has the prerequisites; call this before members may start, and at `WAKE_KEY`."""
+        """Check that the host has the agent's prerequisites, and return the resulting events.
+
+        Call this before members may start, and at `WAKE_KEY`.
+        """
         plan = self._specs.plan
         if not self.blocking_reason or start_prerequisites.locate_executable(plan.spec) is plan.spec:
             return self.check_new_plan()
@@ -60,7 +69,7 @@ class AgentGate:
         return (*self.check_new_plan(), self._specs.build_reconfigured_event())
 
     def check_new_plan(self) -> tuple[Event, ...]:
-        """Check the prerequisites of a plan whose programs are located already.
+        """Check the agent's prerequisites without searching for its program again, and return the events.
 
         During a trial, members may start if the machine has everything for either specification. If only the new one
         misses a prerequisite, its trial fails, and members continue with the last good one. If only the previous one
@@ -85,7 +94,7 @@ class AgentGate:
         return (GateOpened(),) if self._are_dependencies_met else ()
 
     def build_report(self, group: AgentState) -> AgentReport:
-        """Return the agent's state for the root.
+        """Build the report on the agent's state for the root actor.
 
         If only a prerequisite is missing, the agent counts as running: other agents may depend on members that serve.
         """
@@ -104,7 +113,7 @@ class AgentGate:
         return replace(report, missing_prerequisite=self.blocking_reason)
 
     def with_blocking_reason(self, member: SupervisedMember, configured: Mapping[str, str]) -> SupervisedMember:
-        """Return a member with a reason that names what is missing, if the member waits for it."""
+        """Return a copy of a blocked member whose reason says what blocks it, or else the member unchanged."""
         if self.blocking_reason and member.wanted and member.state in {MemberState.PENDING, MemberState.BACKING_OFF}:
             return replace(member, reason=f"{self.blocking_reason}; waiting until this changes")
         if self.blocking_reason and list_outdated_members({member.member_id: member}, configured):

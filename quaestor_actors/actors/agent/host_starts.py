@@ -1,4 +1,7 @@
-"""Shares the start slots among the agents of one carrier, as `core.agent.start_slots` decides."""
+"""Limits how many members start at once across the agents of one carrier.
+
+It carries out what `core.agent.start_slots` decides.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,10 @@ WAKE_KEY = "start slot"
 
 
 class HostStartLimiter:
-    """Limits the concurrent starts of all supervisors in a carrier. `CarriedActor.get_shared_part` returns it."""
+    """Limits how many members start at once across all agents in a carrier.
+
+    `CarriedActor.get_shared_part` returns it.
+    """
 
     def __init__(self, carrier: Carrier) -> None:
         """Create the limiter with all start slots free."""
@@ -26,7 +32,7 @@ class HostStartLimiter:
         return start_slots.count_free_slots(self._start_slots, self._carrier.env.clock())
 
     def update_agent(self, actor: CarriedActor, starts: tuple[float, ...], *, waits: bool) -> None:
-        """Record the current starts of an agent, and wake up the supervisors that get a start slot.
+        """Record which members of an agent are starting, and wake the supervisors that may now start more.
 
         Args:
             actor: the agent's supervisor, which wakes up with `WAKE_KEY`.

@@ -1,6 +1,6 @@
-"""Watches, once for the supervisors of all agents in a process, what each would otherwise poll for itself.
+"""Watches files and directories once for all agent supervisors in a process, so that none must poll.
 
-So an idle agent costs no CPU time, however many there are. The kernel reports the next write to a quiet log. State that
+So an idle agent costs no CPU time, however many there are. The kernel reports the next write to an idle log. State that
 all agents share is polled once, and a supervisor acts only when it has changed.
 """
 
@@ -18,7 +18,10 @@ from quaestor_actors.util import paths
 
 POLL_INTERVAL_S = 5.0
 POLLS_PER_SIZE_CHECK = 12
-"""The number of polls between two size checks of quiet logs (a minute): some file systems miss writes."""
+"""The number of polls (a minute's worth) between two checks of the sizes of idle log files.
+
+Some file systems do not report writes.
+"""
 
 FileState = tuple[int, int]
 """The inode and size of a file."""
@@ -39,21 +42,24 @@ class _WatchedDirectory:
     """A directory that supervisors depend on."""
 
     state: tuple[int, ...]
-    """The device, inode and optionally modification time of the directory; empty if it does not exist."""
+    """The directory's device, inode and optionally modification time, or empty if it does not exist."""
     followers: dict[CarriedActor, Callable[[], None]] = field(default_factory=dict)
 
 
 class SharedHostMonitor:
-    """Watches files and directories for all supervisors in a carrier. `CarriedActor.get_shared_part` returns it."""
+    """Watches files and directories for all supervisors in a carrier.
+
+    `CarriedActor.get_shared_part` returns it.
+    """
 
     def __init__(self, carrier: Carrier) -> None:
         """Begin with nothing to watch."""
         self.memory_kills = OomKillDetector()
-        """The kernel's counter of kills for memory, which all members share."""
+        """The reader of the kernel's count of out-of-memory kills, which all members share."""
         self._carrier = carrier
         self._file_watch = carrier.env.make(OneShotFileWatch)
         self._quiet_files: dict[int, _QuietFile] = {}
-        """The files whose next change a supervisor waits for, by the number of the file's watch."""
+        """The files whose next change a supervisor waits for, by watch descriptor."""
         self._directories: dict[tuple[Path, bool], _WatchedDirectory] = {}
         self._control_groups: dict[Path, MemberCgroups] = {}
         self._poll_count = 0
@@ -62,13 +68,16 @@ class SharedHostMonitor:
         self._schedule_poll()
 
     def get_control_groups(self, agents_directory: Path) -> MemberCgroups:
-        """Return the control groups of a cluster's members. From now on, each poll removes the empty ones."""
+        """Return the manager of the cgroups of a cluster's members.
+
+        From now on, each poll removes the empty cgroups.
+        """
         return self._control_groups.setdefault(agents_directory, MemberCgroups(agents_directory))
 
     def notify_on_change(
         self, actor: CarriedActor, path: Path, state: FileState, on_change: Callable[[], None]
     ) -> bool:
-        """Notify a supervisor of the next change of a file; return whether that is possible.
+        """Arrange to notify a supervisor of a file's next change, and return whether that succeeded.
 
         Args:
             actor: the supervisor.

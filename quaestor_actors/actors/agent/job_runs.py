@@ -1,4 +1,7 @@
-"""The part of an agent's supervisor that runs a job: it applies `core.job.runs`, and stores the job's record."""
+"""Runs a scheduled job for its agent's supervisor, and stores the history of the job's runs.
+
+The decisions are in `core.job.runs`.
+"""
 
 from __future__ import annotations
 
@@ -24,36 +27,42 @@ from quaestor_actors.core.states import MemberState
 from quaestor_actors.util.bounded import UnresponsiveError
 
 RETRY_S = 2.0
-"""The delay before the record is read or written again."""
+"""The seconds to wait before a failed read or write of the job's history is retried."""
 
 
 class JobRuns:
-    """The runs of one job on this host."""
+    """Decides when one scheduled job runs on this host, and keeps the history of its runs."""
 
     _rules: JobRules
 
     def __init__(self, owner: TreeActor, *, file: JobFile, ring: EventRing) -> None:
-        """Create the object without a job; call `apply_plan` next."""
+        """Create the manager without a job.
+
+        Call `apply_plan` next.
+        """
         self._owner = owner
         self._ring = ring
         self._file = file
         self._job: JobState | None = None
-        """The state of the job, or None while its record is unknown, so that it must not run."""
+        """The state of the job, or None while its history is not loaded.
+
+        The job must not run in that time.
+        """
         self._token: int | None = None
-        """The fencing token with which a floating job may run here."""
+        """The fencing token with which a floating job may run on this host."""
         self._job_token: int | None = None
-        """The fencing token under which `_job` was read from the store."""
+        """The fencing token under which the job's history was read from etcd."""
         self.next_check_at: float | None = None
-        """The monotonic time at which `decide` is due even without an event; None: never."""
+        """The monotonic time at which `decide` must be called even without an event, or None for never."""
         self._is_saved = True
         self._read_error = ""
-        """The reason why the record cannot be read yet; else empty."""
+        """The reason why the job's history cannot be read yet, or empty if there is no such problem."""
         self._unreported_runs: list[JobRun] = []
         self._early_requests: list[Event] = []
-        """The requests of operators that came before the record."""
+        """The operator commands that arrived before the job's history was loaded."""
 
     def apply_plan(self, plan: AgentPlan, spec: JobSpec) -> None:
-        """Take the job's rules and token from a plan, and load the record if necessary."""
+        """Apply the job's rules and fencing token from the agent's plan, and load its history if needed."""
         agent, is_floating = plan.spec, plan.spec.floating is not None
         self._rules = JobRules(
             member_id=str(MemberName.build(agent.agent_type, 1)),
@@ -78,7 +87,10 @@ class JobRuns:
             self._owner.log.error("%s cannot be read, so the job begins anew: %s", self._file.path, error)  # noqa: TRY400 - no bug
 
     def apply_stored_record(self, stored: JobRecord) -> None:
-        """Apply the record from the store. Under a new token it replaces whatever this host has known."""
+        """Apply the history of a floating job that was read from etcd.
+
+        Under a new fencing token it replaces whatever this host knew.
+        """
         if stored.token != self._token:
             return
         try:
@@ -91,7 +103,10 @@ class JobRuns:
         self._job = replace(self._job, stored_run=None if record is None else record.current_run)
 
     def restore_from_backup(self, text: str) -> None:
-        """Take the record from a backup. The command that has brought it then pauses or resumes the job."""
+        """Restore the job's history from a backup.
+
+        The command that brought the backup then pauses or resumes the job.
+        """
         if self._job is None or self._rules.is_floating:
             self._owner.log.error("%s cannot take the record of a backup now", self._rules.member_id)
             return
@@ -101,7 +116,7 @@ class JobRuns:
 
     @property
     def _current_job(self) -> JobState | None:
-        """The job, or None if it floats and its record is not known under the current token."""
+        """The job's state, or None if it is a floating job whose history is not known for the current token."""
         is_outdated = self._rules.is_floating and (
             self._job_token is None or self._token not in {None, self._job_token}
         )
@@ -109,7 +124,10 @@ class JobRuns:
 
     @property
     def desired_record(self) -> JobRecord | None:
-        """The record that the store should have; None: the job does not float, or has not run here."""
+        """The history of a floating job that should be stored in etcd.
+
+        It is None if the job does not float, or has not run on this host.
+        """
         if self._job is None or self._job_token is None:
             return None
         return JobRecord(token=self._job_token, text=format_job_record(self._job.record))
@@ -117,7 +135,10 @@ class JobRuns:
     def decide(
         self, group: AgentState, events: Iterable[Event], now: float, draw: float
     ) -> tuple[AgentState, tuple[Effect, ...]]:
-        """Decide on events as `core.agent.group` does, and save the record."""
+        """Apply events to the job, save its history, and return the agent's new state and the effects.
+
+        This is the counterpart of `core.agent.group` for jobs.
+        """
         if self._job is None and not self._rules.is_floating:
             self._load_record()
         job = self._current_job
@@ -138,7 +159,10 @@ class JobRuns:
         return step.group, step.effects
 
     def _save_record(self, record: JobHistory) -> None:
-        """Write the record. On a full disk the job runs all the same: it may be the one that frees space."""
+        """Write the job's history to its file, and log a failure instead of raising it.
+
+        On a full disk the job still runs, because it may be the one that frees space.
+        """
         try:
             self._file.save(record)
         except OSError as error:
@@ -149,7 +173,10 @@ class JobRuns:
             self._is_saved = True
 
     def write_events(self, group: AgentState) -> None:
-        """Write an event for each run that has begun or ended. Call this after the start, which gives the pid."""
+        """Write an event for each run of the job that has begun or ended.
+
+        Call this after the start, which gives the pid.
+        """
         member_id, unreported_runs, self._unreported_runs = self._rules.member_id, self._unreported_runs, []
         pid = member.pid if (member := group.members.get(member_id)) is not None else None
         self._ring.write(
@@ -158,7 +185,7 @@ class JobRuns:
 
     @property
     def view(self) -> JobView:
-        """The view of the job for status output and the API."""
+        """The job's schedule and recent runs, as status output and the API show them."""
         job = self._current_job or JobState()
         record = job.record
         return JobView(
@@ -175,7 +202,10 @@ class JobRuns:
         )
 
     def with_job_status(self, member: MemberView) -> MemberView:
-        """Return the member's view with the job's status. Between runs it is completed, and names the next run."""
+        """Return a member's view with the job's status added.
+
+        Between runs the member shows as completed, and names the next run.
+        """
         if member.member != self._rules.member_id:
             return member
         job, view = self._current_job, self.view

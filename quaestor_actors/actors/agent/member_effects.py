@@ -1,4 +1,7 @@
-"""Performs the effects of a decision in their order, each through the part that owns its state."""
+"""Performs the effects that an agent's state machine returns, such as starting or signalling a member.
+
+Effects are performed in order, each by the part of the supervisor that owns its state.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,10 @@ from quaestor_actors.core.member.state import (
 
 
 class MemberEffects:
-    """The table from effects to the parts of a supervisor. It has no state of its own."""
+    """Passes each effect of an agent's state machine to the supervisor component that performs it.
+
+    It has no state of its own.
+    """
 
     def __init__(
         self,
@@ -55,7 +61,7 @@ class MemberEffects:
     def perform_all(
         self, effects: Sequence[Effect], group: AgentState, spawn_results: SpawnResults
     ) -> list[MemberFactReported]:
-        """Perform the effects of one decision, save its state, and return the facts that follow at once.
+        """Perform the effects of one decision, save the agent's state, and return the immediate outcomes.
 
         Processes are started before the state is written, because clients wait for them. If the supervisor dies in
         between, its successor finds such a process by its environment tag. All other effects follow after the state is
@@ -74,7 +80,7 @@ class MemberEffects:
         return facts + [fact for effect in others if (fact := self._perform(effect, group)) is not None]
 
     def _perform(self, effect: Effect, group: AgentState) -> MemberFactReported | None:  # noqa: C901 - a table
-        """Perform one effect; return the fact that follows from it at once, if any."""
+        """Perform one effect, and return its immediate outcome, or None if it has none."""
         match effect:
             case SpawnProcess():
                 return self._starts.start(effect, group)
@@ -107,7 +113,7 @@ class MemberEffects:
         self._processes.signal(effect.member_id, effect.process, number)
 
     def _switch_to_successor(self, name: str, group: AgentState) -> None:
-        """Give a member's successor the member's name."""
+        """Promote a member's successor process to be the member."""
         new, previous = group.members[name], group.successors.get(name)
         self._processes.switch_to_successor(name, (new.incarnation, 0 if previous is None else previous.incarnation))
         self._registrations.switch_to_successor(name)

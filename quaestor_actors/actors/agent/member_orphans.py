@@ -1,4 +1,4 @@
-"""Ends the orphans of an agent's members, the processes that they left behind, once a member is stopped for good.
+"""Ends the orphans (leftover child processes) of an agent's members once a member is stopped for good.
 
 With `neverRunTwice` the orphans also end before the member's next process starts.
 
@@ -22,7 +22,7 @@ WAKE_KEY = "orphans"
 SCAN_KEY = "orphan scan"
 SCAN_INTERVAL_S = 0.1
 KILL_TIMEOUT_S = 3.0
-"""The time from the stop signal to SIGKILL.
+"""The seconds between an orphan's stop signal and SIGKILL.
 
 It must be shorter than a supervisor's margin beyond its members' deadlines.
 """
@@ -36,7 +36,7 @@ class _ScanSchedule:
 
 
 class MemberOrphans:
-    """The orphans of one agent: the processes that its members have left behind."""
+    """Finds and ends the orphans of one agent, the processes that its members have left behind."""
 
     def __init__(self, owner: CarriedActor, *, tag: str, on_gone: Callable[[], None]) -> None:
         """Create the object without any orphans.
@@ -51,7 +51,10 @@ class MemberOrphans:
         self._agent_tag = tag
         self._on_gone = on_gone
         self._pending_scans: dict[tuple[str, int | None], bool] = {}
-        """Whether to kill at once, for each member and incarnation whose orphans have not been searched for yet."""
+        """The members and incarnations whose orphans the next scan must find.
+
+        Each value says whether to kill the orphans at once.
+        """
         self._signalled_orphans: dict[int, WatchedProcess] = {}
 
     @property
@@ -61,15 +64,15 @@ class MemberOrphans:
 
     @property
     def signalled_pids(self) -> list[int]:
-        """The pids of the orphans that have got a signal, and still run."""
+        """The pids of the orphans that were sent a signal and are still running."""
         return [watched.process.pid for watched in self._signalled_orphans.values()]
 
     def request_cleanup(self, effect: EndOrphans) -> None:
-        """Remember a member that has ended, so that the next scan finds its orphans."""
+        """Queue a member that has ended for the next scan for orphans."""
         self._pending_scans[strip_successor_suffix(effect.member_id), effect.incarnation] = effect.force
 
     def signal_orphans(self, stop_signal: signal.Signals) -> None:
-        """Find the orphans of all remembered members, and send them the stop signal.
+        """Find the orphans of all members that are queued for cleanup, and send them the stop signal.
 
         If another agent has scanned just now, the supervisor gets `SCAN_KEY` instead, and calls this again.
         """

@@ -1,4 +1,4 @@
-"""Manages the log files of one agent's members: follows and rotates them, and quotes them when a member ends."""
+"""Tracks and rotates the log files of an agent's members, and reads their last lines after an exit."""
 
 from __future__ import annotations
 
@@ -26,25 +26,40 @@ from quaestor_actors.util import paths
 
 WAKE_KEY = "outputs"
 POLL_INTERVAL_S = 1.0
-"""The seconds between two polls of the log files. A file may exceed its limit by the output of this time."""
+"""The seconds between two polls of the log files.
+
+A file may exceed its size limit by the output of this time.
+"""
 POLLS_PER_QUIET_CHECK = 4
-"""The number of polls per check of a quiet file, where the kernel does not report the next write."""
+"""The number of polls between two checks of an idle log file that the kernel cannot watch."""
 RETRY_S = 30.0
-"""The delay after a failed rotation: each attempt may fill the disk for a moment."""
+"""The seconds to wait before a failed log rotation is retried.
+
+Each attempt may fill the disk for a moment.
+"""
 
 MAX_ERROR_AGE_S = 60.0
-"""The time within which a program that has written a fatal error is assumed to end."""
+"""The maximum age in seconds of an error line in the log that can explain a member's exit.
+
+A program that has written a fatal error is assumed to end within this time.
+"""
 
 _EXTERNAL_END_REASONS = (
     *(f"killed by {name}" for name in ("SIGKILL", "SIGTERM", "SIGINT", "SIGHUP", "SIGQUIT")),
     *(f"exited with code {128 + number}" for number in (signal.SIGKILL, signal.SIGTERM, signal.SIGINT)),
     "killed for memory",
 )
-"""The reasons of ends that a member did not cause itself. A shell reports its program's signal as an exit code."""
+"""The prefixes of the exit reasons which mean that a member was killed from outside.
+
+A shell reports its program's signal as an exit code.
+"""
 
 
 class LastOutput:
-    """The output of a member's process up to its end. The next process may already write to the same file."""
+    """The part of a member's log file that one process wrote before it ended.
+
+    The next process may already write to the same file.
+    """
 
     def __init__(
         self, directory: Path, path: Path, since: int, file: OutputFile, *, is_adopted: bool, is_shared: bool
@@ -76,7 +91,7 @@ class LastOutput:
         self._file.close()
 
     def read_last_line(self, mask: Callable[[str], str]) -> str:
-        """Return the last line that the member wrote before its end; `mask` removes its secrets."""
+        """Return the last line that the process wrote, with its secrets removed by `mask`."""
         if self._is_silent and not self._is_adopted:
             return ""
         # If it wrote nothing since it was adopted, the last line before is also from this process.
@@ -84,7 +99,7 @@ class LastOutput:
         return read_log_excerpt(self._path, since=since, until=self._end_offset, count=1, mask=mask)
 
     def find_error_line(self, ending: ProcessExit, mask: Callable[[str], str], *, now: float) -> str:
-        """Return the line that names the error with which the member has ended by itself."""
+        """Return the log line that names the error with which the process exited, or empty if there is none."""
         is_old = self._written_at < now - MAX_ERROR_AGE_S
         if ending.reason.startswith(_EXTERNAL_END_REASONS) or self._is_silent or is_old:
             return ""
@@ -93,7 +108,10 @@ class LastOutput:
         )
 
     def explain_ending(self, ending: ProcessExit) -> str:
-        """Return why the member has ended, with its disk's error if it ended by itself and could not write."""
+        """Return why the process ended, including a write error of the log's disk that may have caused it.
+
+        The disk's error is added only if the process ended by itself.
+        """
         if ending.reason.startswith(_EXTERNAL_END_REASONS):
             return ending.reason
         disk_error = disk_errors.find_write_error(self._directory)
@@ -122,10 +140,13 @@ class MemberOutputs:
         self._host_monitor.follow_directory(owner, directory, self._resume_polling_all)
         self._files: dict[str, OutputFile] = {}
         self._polled_files: dict[str, OutputFile] = {}
-        """The files that are polled, by member id. The kernel reports the next change of the others."""
+        """The log files that are polled, by member id.
+
+        The kernel reports the next change of the others.
+        """
         self._limits: OutputSpec | None = None
         self._start_offsets: dict[str, int] = {}
-        """The size of each file when this supervisor started or adopted the member."""
+        """The size of each member's log file when this supervisor started or adopted the member."""
         self._adopted_members: set[str] = set()
         self._retry_at: dict[str, float] = {}
         self._poll_count = 0
@@ -141,14 +162,14 @@ class MemberOutputs:
         return build_log_path(self._directory, strip_successor_suffix(member_id))
 
     def stat_log(self, member_id: str) -> os.stat_result | None:
-        """Return the status of a member's log file; None if there is none."""
+        """Return the `stat` result of a member's log file, or None if the file does not exist."""
         try:
             return paths.stat(self._get_log_path(member_id))
         except OSError:
             return None
 
     def follow_output(self, member_id: str, process: ProcessId, found: os.stat_result | None = None) -> None:
-        """Manage the output of a process from now on.
+        """Start tracking the log file of a member's process, to rotate and repair it.
 
         Args:
             member_id: the member.
@@ -165,7 +186,9 @@ class MemberOutputs:
             self._adopted_members.add(member_id)
 
     def switch_to_successor(self, name: str, new: ProcessId | None, previous: ProcessId | None) -> None:
-        """Give a member's successor the member's name. Both processes write to the same file.
+        """Track the log of a member's successor under the member's name.
+
+        Both processes write to the same file.
 
         Args:
             name: the member.
@@ -183,13 +206,16 @@ class MemberOutputs:
                 self.follow_output(member_id, process)
 
     def release_output(self, member_id: str) -> None:
-        """Stop managing a member's output."""
+        """Stop tracking a member's log file."""
         if (file := self._files.pop(member_id, None)) is not None:
             file.close()
             self._polled_files.pop(member_id, None)
 
     def take_last_output(self, member_id: str) -> LastOutput:
-        """Stop managing the output of a member that has ended, and return it; the caller closes it."""
+        """Stop tracking the log of a member that has ended, and return the output of its process.
+
+        The caller closes the result.
+        """
         file = self._files.pop(member_id)
         self._polled_files.pop(member_id, None)
         name = strip_successor_suffix(member_id)
@@ -205,7 +231,7 @@ class MemberOutputs:
         )
 
     def poll_logs(self, limits: OutputSpec) -> None:
-        """Repair files that were renamed or removed, and rotate files that are too large."""
+        """Repair the log files that were renamed or removed, and rotate those that are too large."""
         now = self._owner.env.clock()
         self._poll_count += 1
         if limits != self._limits:
@@ -222,7 +248,10 @@ class MemberOutputs:
             self._schedule_poll()
 
     def _try_watch_quiet_file(self, member_id: str, file: OutputFile) -> bool:
-        """Ask the kernel to report the next change of an idle file; return False if it must still be polled."""
+        """Ask the kernel to report the next change of an idle log file, and return whether it will.
+
+        Otherwise the file must still be polled.
+        """
         if (state := file.idle_state) is None:
             return False
         path = build_log_path(self._directory, member_id)
@@ -231,7 +260,7 @@ class MemberOutputs:
         )
 
     def _resume_polling(self, member_id: str, file: OutputFile) -> None:
-        """Poll a file again from the next second on, if it is still the member's file."""
+        """Resume polling a log file, if it is still the member's current one."""
         if self._files.get(member_id) is file:
             self._polled_files[member_id] = file
             self._schedule_poll()
@@ -241,7 +270,10 @@ class MemberOutputs:
         self._schedule_poll()
 
     def _schedule_poll(self) -> None:
-        """Make the owner call `poll_logs` in the next second. All agents do it at the same moment, which is cheaper."""
+        """Schedule the next call of `poll_logs` for the next full second.
+
+        All agents poll at the same moment, which is cheaper.
+        """
         second = floor(self._owner.env.clock() / POLL_INTERVAL_S) + 1
         self._owner.wake_at(WAKE_KEY, second * POLL_INTERVAL_S)
 

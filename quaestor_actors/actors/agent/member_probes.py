@@ -1,4 +1,4 @@
-"""Tells the prober which members of an agent to watch, and turns its updates into facts about them."""
+"""Tells the prober actor which members of an agent to check, and converts its reports to events."""
 
 from __future__ import annotations
 
@@ -26,29 +26,35 @@ from quaestor_actors.core.states import MemberState
 
 
 class MemberProbes:
-    """The watches of health and idleness that one agent has at the prober."""
+    """Asks the prober actor to watch the health and idleness of one agent's members."""
 
     def __init__(self, owner: TreeActor, specs: AgentSpecifications) -> None:
-        """Begin without a prober; until there is one, nothing is sent."""
+        """Create the object without a prober.
+
+        Nothing is sent until a prober is attached.
+        """
         self._owner = owner
         self._specs = specs
         self._prober: ProberAvailable | None = None
         self._port_sharing_members: set[str] = set()
-        """The members of which one specific process was watched, because two processes had the same port."""
+        """The members that are checked by process, because their old and new processes share a port."""
         self._uses_previous_check = False
-        """Whether members had the health check of the previous specification at the last `refresh_outdated`."""
+        """Whether members still had the previous configuration's health check at the last refresh."""
 
     def attach_prober(self, prober: ProberAvailable, group: AgentState) -> None:
-        """Send all watches to a new prober."""
+        """Start using a new prober actor, and tell it all members to watch."""
         self._prober = prober
         self.sync_watches(group)
 
     def is_from_current_prober(self, update: HealthUpdate) -> bool:
-        """Return whether an update counts. The last message of a dead prober may arrive late."""
+        """Return whether a health update comes from the prober's current incarnation.
+
+        The last message of a dead prober may arrive late.
+        """
         return self._prober is not None and update.prober_incarnation == self._prober.incarnation
 
     def extract_facts(self, update: HealthUpdate) -> list[MemberFactReported]:
-        """Return the facts in an update, without secrets."""
+        """Convert a health update from the prober to facts about members, with secrets masked."""
         mask = self._specs.mask_secrets
         health = [
             MemberFactReported(
@@ -61,7 +67,7 @@ class MemberProbes:
         return [*health, *idle]
 
     def sync_watches(self, group: AgentState) -> None:
-        """Make the prober watch exactly the members that are to be checked."""
+        """Send the prober the complete list of the members whose health it must check."""
         if self._prober is None:
             return
         requests = (self._build_watch_request(member, group) for member in group.all_processes)
@@ -71,7 +77,7 @@ class MemberProbes:
                 self.watch_idleness(member, group)
 
     def refresh_outdated(self, group: AgentState) -> None:
-        """Watch members anew whose port has lost its second process, or that have got the new health check."""
+        """Renew the health watches of members whose port is no longer shared, or whose check has changed."""
         for name in self._port_sharing_members - group.successors.keys():
             self._port_sharing_members.discard(name)
             if (member := group.members.get(name)) is not None:
@@ -81,7 +87,10 @@ class MemberProbes:
         self._uses_previous_check = group.trial.keeps_previous_check
 
     def start_probe(self, member_id: str, group: AgentState) -> MemberFactReported | None:
-        """Ask the prober to watch a member; return its health at once if it has no health check yet."""
+        """Ask the prober to check a member's health.
+
+        If the member has no health check yet, return at once the fact that it serves.
+        """
         member, own = group.find_process(member_id), group.members.get(strip_successor_suffix(member_id))
         if member is None:
             return None
@@ -95,7 +104,10 @@ class MemberProbes:
         return MemberFactReported(member_id=member_id, fact=health)
 
     def watch_idleness(self, member: SupervisedMember, group: AgentState) -> MemberFactReported | None:
-        """Ask the prober to report when a member is idle; return the fact at once if the member reports no load."""
+        """Ask the prober to report when a member is idle.
+
+        If the member reports no load, return at once the fact that it is idle.
+        """
         plan = self._specs.select_probe_plan(member, group)
         if plan.probe.kind is not ProbeKind.GRPC or not plan.service_names or member.port is None:
             return _build_idle_fact(member.member_id, member.incarnation, "it reports no load")
@@ -108,11 +120,11 @@ class MemberProbes:
         return None
 
     def unwatch(self, member_id: str, incarnation: int) -> None:
-        """End the watches of one process."""
+        """Tell the prober to stop watching one process of a member."""
         self._send(UnwatchMember(member_id=member_id, incarnation=incarnation))
 
     def unwatch_all(self) -> None:
-        """End all watches of the agent."""
+        """Tell the prober to stop watching all members of the agent."""
         self._replace_watches(())
 
     def _replace_watches(self, members: tuple[WatchMember, ...]) -> None:
@@ -124,7 +136,7 @@ class MemberProbes:
             self._send(request)
 
     def _build_watch_request(self, member: SupervisedMember, group: AgentState) -> WatchMember | None:
-        """Return the request to watch a member, or None if its health currently does not matter."""
+        """Build the request for the prober to watch a member, or return None if it needs no health check now."""
         if not self._specs.plan.rules.has_health_check or member.state not in CHECKED_STATES or member.port is None:
             return None
         if (plan := self._specs.select_probe_plan(member, group)).probe.kind is ProbeKind.NONE:

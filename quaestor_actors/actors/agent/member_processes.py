@@ -46,13 +46,15 @@ from quaestor_actors.errors import SpawnError
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberExit:
-    """The end of a member's process."""
+    """The exit of a member's process, with a function that collects its details later."""
 
     member_id: str
     fact: ProcessExited
-    """The facts of the exit that are needed to decide what happens next."""
+    """The exit code and the other facts about the exit that are needed to decide what happens next."""
     explain: Callable[[], ProcessExited]
-    """A function that returns the same fact with its readable details; call it once.
+    """The function that returns the exit fact with readable details, such as the last log line.
+
+    Call it only once.
 
     Finding these details takes longer than starting a process.
     """
@@ -84,7 +86,7 @@ class MemberProcesses:
         """
         self._specs = specs
         self._cached_launch_spec: tuple[AgentSpec, LaunchSpec] | None = None
-        """The last specification whose members are all started alike, with their common launch specification."""
+        """The cached launch specification that all members share, with the agent specification it came from."""
         self._owner = owner
         self._env = owner.env
         self._environment = environment
@@ -94,10 +96,10 @@ class MemberProcesses:
         self._agent_tag = tag
         self._term_file = TermFile(Path(tag).parent)
         self._exits: list[MemberExit] = []
-        """The ends of processes since the last `take_exits`."""
+        """The process exits that `take_exits` has not returned yet."""
         self._processes: dict[str, WatchedProcess] = {}
         self._new_outputs: dict[str, tuple[ProcessId, os.stat_result | None]] = {}
-        """The members whose output `follow_outputs` has to follow: their processes, and the status of their logs."""
+        """The new processes whose logs are not tracked yet, with each log's `stat` result, by member id."""
         self._killed_members: set[str] = set()
         """The members to which this supervisor has sent SIGKILL."""
         self._last_tags: dict[str, str] = {}
@@ -110,7 +112,10 @@ class MemberProcesses:
     # Starting and finding
 
     def spawn(self, effect: SpawnProcess, spec: AgentSpec, others: Iterable[SupervisedMember]) -> Fact:
-        """Start a member's process by a specification, unless one of `others` or another process has its port."""
+        """Start a member's process, unless its port is taken, and return the outcome.
+
+        The port may be held by one of `others` or by any other process.
+        """
         name = strip_successor_suffix(effect.member_id)
         number = MemberName.parse(name).number
         launch = self._get_launch_spec(spec, number)
@@ -147,7 +152,10 @@ class MemberProcesses:
         return ProcessSpawned(incarnation=effect.incarnation, process=watched.process, port=port)
 
     def _create_control_group(self, member: str, launch: LaunchSpec, environment_tag: str) -> Path | None:
-        """Return a new control group with a member's limits, or None if the member has to run without them."""
+        """Create a cgroup with a member's limits, and return its path, or None if that is not possible.
+
+        The member then runs without its limits.
+        """
         try:
             return self._control_groups.create_group(
                 CgroupLimits.from_spec_values(launch.memory_limit_bytes, launch.cpu_limit),
@@ -159,7 +167,7 @@ class MemberProcesses:
             return None
 
     def _build_environment(self, member: str, launch: LaunchSpec) -> Mapping[str, str]:
-        """Return the variables that a member inherits, with the bootstrap of xDS unless there is one already."""
+        """Return the environment variables that a member inherits, adding the xDS bootstrap if it is missing."""
         if (control_plane := self._specs.plan.control_plane) is None:
             return self._environment
         from quaestor_actors.core.xds.bootstrap import (  # noqa: PLC0415
@@ -177,7 +185,10 @@ class MemberProcesses:
         return {**self._environment, **build_bootstrap_variable(control_plane, member)}
 
     def _can_share_port(self, other: str, launch: LaunchSpec, spec: AgentSpec, port: int) -> bool:
-        """Return whether a member's two processes may listen on one port, and a health check can tell them apart."""
+        """Return whether a member's old and new processes can listen on the same port.
+
+        This also requires that a health check can tell them apart.
+        """
         previous = self._processes.get(other)
         if previous is None or not can_distinguish_processes(spec.probe, spec.environment):
             return False
@@ -200,7 +211,10 @@ class MemberProcesses:
         return self._cached_launch_spec[1]
 
     def _explain_start_refusal(self, number: int, token: int | None) -> str | None:
-        """Return why a floating member must not start here: another host may run it already."""
+        """Return why a floating member must not start on this host, or None if it may.
+
+        Another host may run it already.
+        """
         if token is None:
             return "it must not run on this host"
         return self._term_file.explain_start_refusal(
@@ -235,7 +249,7 @@ class MemberProcesses:
         )
 
     def _find_member_on_port(self, port: int, *, excluded: str) -> str | None:
-        """Return a member of any agent of this cluster that was started on a port, and still runs."""
+        """Return the id of a running member of any agent that was started on a port, or None."""
         for tag in self._env.processes.find_tagged(f"{Path(self._agent_tag).parent}/").values():
             found = re.fullmatch(rf"(.+)\.json (\1/[0-9]+) [0-9]+ {port}", tag)
             if found and found[2] != excluded:
@@ -243,7 +257,7 @@ class MemberProcesses:
         return None
 
     def adopt(self, member: SupervisedMember) -> bool:
-        """Watch the recorded process of a member; return whether it still runs."""
+        """Adopt the process that is recorded for a member, and return whether it is still running."""
         if member.port is not None and member.member_id == strip_successor_suffix(member.member_id):
             self._last_tags[member.member_id] = (
                 f"{self._agent_tag} {member.member_id} {member.incarnation} {member.port}"
@@ -279,7 +293,7 @@ class MemberProcesses:
         return list(dict.fromkeys(each for prefix in prefixes for each in self._env.processes.find_remains(prefix)))
 
     def end_duplicate(self, duplicate: FoundProcess) -> None:
-        """Kill the second process of a member."""
+        """Kill a surplus process that runs for a member which already has one."""
         watched = self._env.processes.watch(duplicate.process)
         if watched is not None:
             self._owner.log.warning("%s has a second process, %s: killed", duplicate.member_id, duplicate.process)
@@ -298,13 +312,16 @@ class MemberProcesses:
         self._owner.watch(watched.pidfd, lambda: handler(member_id, incarnation))
 
     def follow_outputs(self) -> None:
-        """Start managing the output of new processes. That takes as long as a start, so call it after the starts."""
+        """Start tracking the log files of newly started processes.
+
+        That takes as long as a start, so call it after the starts.
+        """
         new, self._new_outputs = self._new_outputs, {}
         for member_id, (process, found) in new.items():
             self._outputs.follow_output(member_id, process, found)
 
     def take_exits(self) -> list[MemberExit]:
-        """Return the ends of processes since the last call."""
+        """Return and clear the process exits that were collected since the last call."""
         exits, self._exits = self._exits, []
         return exits
 
@@ -346,7 +363,7 @@ class MemberProcesses:
             output.close()
 
     def _describe_orphan(self, member_id: str, incarnation: int) -> str:
-        """Return a readable name of a process that keeps running after a member's end.
+        """Return the description of an orphan that a member's ended process left running.
 
         It is empty if there is none, or if the process may take the member's place on its port.
         """
@@ -362,7 +379,7 @@ class MemberProcesses:
         self._exits.append(MemberExit(member_id=member_id, fact=fact, explain=lambda: fact))
 
     def switch_to_successor(self, name: str, incarnations: tuple[int, int]) -> None:
-        """Give a member's successor the member's name, and the previous process the successor's name.
+        """Swap the ids of a member's process and its successor, so that the successor becomes the member.
 
         Args:
             name: the member.
@@ -381,7 +398,7 @@ class MemberProcesses:
         self._outputs.switch_to_successor(name, *both)
 
     def release(self, member_id: str) -> None:
-        """Stop watching a member's process, which keeps running."""
+        """Stop watching a member's process without ending it."""
         self._killed_members.discard(member_id)
         self._new_outputs.pop(member_id, None)
         if watched := self._processes.pop(member_id, None):
@@ -391,7 +408,7 @@ class MemberProcesses:
             self._env.processes.forget(watched)
 
     def release_all(self) -> None:
-        """Stop watching all processes, which keep running."""
+        """Stop watching the processes of all members without ending them."""
         for member_id in list(self._processes):
             self.release(member_id)
 
@@ -409,7 +426,7 @@ class MemberProcesses:
     # Regular checks
 
     def measure_memory(self, members: Mapping[str, SupervisedMember]) -> list[MemberFactReported]:
-        """Return the memory of every member that has a process."""
+        """Return the resident memory of every member that has a process."""
         measured = []
         for name, watched in self._processes.items():
             used = self._env.processes.rss_bytes(watched.process.pid)
@@ -419,7 +436,7 @@ class MemberProcesses:
         return measured
 
     def measure_cpu_waits(self, group: AgentState) -> list[MemberFactReported]:
-        """Return how long the members that should serve by now have waited for a CPU."""
+        """Return how long each member that is past its start deadline has waited for a CPU."""
         now, measured = self._env.clock(), []
         for member in group.all_processes:
             is_late = member.state is MemberState.STARTING and member.deadline is not None and member.deadline <= now

@@ -1,4 +1,7 @@
-"""Asks the root what the balancers know about the new processes of an agent, for as long as its group needs that."""
+"""Asks the root whether the balancers offer an agent's new processes to clients, and for call counts.
+
+It asks for as long as the agent needs to know.
+"""
 
 from __future__ import annotations
 
@@ -18,39 +21,63 @@ from quaestor_actors.core.states import MemberState
 WAKE_KEY = "offers"
 
 DELAY_LIMITS_S = (0.02, 1.0)
-"""The limits of the delay after an objection. The delay is a fifth of the time that the objection has lasted."""
+"""The shortest and longest delay before asking again about a process that is not offered yet.
+
+The delay is a fifth of the time for which a balancer has withheld the process.
+"""
 
 REPLY_TIMEOUT_S = 3.0
-"""The time after which a request is repeated. The root replies sooner, unless a message is lost."""
+"""The seconds after which an unanswered request to the root is repeated.
+
+The root replies sooner, unless a message is lost.
+"""
 
 MAX_PROCESSES_PER_REQUEST = 32
-"""The maximum number of processes in one request. Each of them costs every balancer time."""
+"""The maximum number of processes that one request asks the balancers about.
+
+Each of them costs every balancer time.
+"""
 
 
 class OfferRequests:
-    """The offer requests of one agent. At most one is pending."""
+    """Asks the root repeatedly whether the balancers offer one agent's new processes to clients.
+
+    At most one request is pending.
+    """
 
     def __init__(self, owner: TreeActor, specs: AgentSpecifications) -> None:
-        """Take the agent's supervisor, which gets `WAKE_KEY`. Nothing is sent before `enable`."""
+        """Create a poller that sends nothing until `enable` is called.
+
+        The owner is the agent's supervisor, which gets `WAKE_KEY`.
+        """
         self._owner = owner
         self._specs = specs
         self._is_enabled = False
         self._request_number = 0
         self._question_counts: dict[tuple[str, int], int] = {}
-        """The names and incarnations of the processes in the last request, each with the number of its questions."""
+        """The number of queries about each process in the last request, by member id and incarnation."""
         self._watched_locations: tuple[WatchedLocation, ...] | None = None
-        """The locations whose call counts the last request asks for; None if no change compares calls."""
+        """The locations whose call counts the last request asked for, or None if it asked for none.
+
+        Call counts are needed only while a change compares calls.
+        """
         self._change_number = 0
         self._is_request_pending = False
         self._due_at = 0.0
 
     def enable(self, group: AgentState) -> None:
-        """Begin to send requests. The root does not reply before the supervisor has reported that it is ready."""
+        """Start sending requests to the root.
+
+        The root does not reply before the supervisor has reported that it is ready.
+        """
         self._is_enabled = True
         self.send_request_if_due(group)
 
     def send_request_if_due(self, group: AgentState) -> None:
-        """Send a request if the group needs one, and it is due. Call this after each decision and at `WAKE_KEY`."""
+        """Send the root a request for offers or call counts, if the agent needs one and it is due.
+
+        Call this after each decision and at `WAKE_KEY`.
+        """
         if not self._is_enabled:
             return
         is_offered = self._specs.plan.rules.offer_limit_s is not None
@@ -92,7 +119,7 @@ class OfferRequests:
         self._owner.wake_at(WAKE_KEY, self._due_at)
 
     def handle_reply(self, reply: OffersReply, group: AgentState) -> tuple[OffersAnswered | CallsCounted, ...]:
-        """Return the events for a reply; none if it is outdated."""
+        """Convert the root's reply to events for the agent, or to no events if the reply is outdated."""
         if not self._is_request_pending or reply.request_id != self._request_id:
             return ()
         now, (shortest_s, longest_s) = self._owner.env.clock(), DELAY_LIMITS_S
@@ -126,7 +153,10 @@ class OfferRequests:
         )
 
     def _list_questions(self, process: SupervisedMember, group: AgentState) -> list[OfferQuestion]:
-        """Return the questions that compare a successor with its member, or a member with those that may stop next."""
+        """Build the queries that ask whether the balancers offer a new process like those it replaces.
+
+        A successor is compared with its member, and a member with the members that may stop next.
+        """
         name = strip_successor_suffix(process.member_id)
         if name != process.member_id:
             others = [group.members[name]]

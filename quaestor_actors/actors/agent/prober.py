@@ -1,4 +1,4 @@
-"""The prober actor: watches the health of the members of all agents, and reports changes to their supervisors."""
+"""The prober actor, which checks the health of all members and reports changes to their supervisors."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ from quaestor_actors.core.metrics.counter_files import PROBE_BUCKETS, build_prob
 from quaestor_actors.core.probe import ProbeKind
 
 ProbeTarget = tuple[str, int]
-"""A member's id and incarnation."""
+"""The member id and incarnation that identify a process whose health is checked."""
 
 _REMEDY = "let it answer health checks, or set `probe: tcp`"
 
@@ -59,24 +59,33 @@ class _WatchedMember:
 
 
 class ProberActor(ProcessActor):
-    """The actor that runs the probes in `adapters.health`. One background thread watches all members."""
+    """The actor that runs the health checks of all members, on one background thread.
+
+    The probes are in `adapters.health`.
+    """
 
     _idleness_watch: IdlenessWatch[ProbeTarget]
     _directory: Path
 
     def __init__(self) -> None:
-        """Wait for `StartProber`."""
+        """Create the prober, which stays idle until it receives `StartProber`."""
         super().__init__()
         self._reports: Mailbox[ProbeReport] = self.env.make(Mailbox)
         self._loop = self.env.make(LoopThread, name="prober", on_crash=self._reports.post)
         self._supervisors: dict[str, CarriedAddress] = {}
-        """The supervisor of each agent."""
+        """The address of each agent's supervisor, by agent name."""
         self._members: dict[str, _WatchedMember] = {}
         self._health_watches: dict[HealthTiming, HealthWatch[ProbeTarget]] = {}
-        """One gRPC health watch for each timing. Members with the same timing share connections and limits."""
+        """The gRPC health watchers, one for each combination of timeout and intervals.
+
+        Members with the same timing share connections and limits.
+        """
         self._plain_probes: PlainProbes[ProbeTarget] | None = None
         self._check_counters: dict[str, CounterFile] = {}
-        """The counters of each agent's health checks. Only the background thread uses them."""
+        """The metrics file for the durations of each agent's health checks.
+
+        Only the background thread uses these files.
+        """
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
         """Handle the messages of the root and of supervisors."""
@@ -154,7 +163,10 @@ class ProberActor(ProcessActor):
         return self._health_watches[timing]
 
     def _count_check(self, target: ProbeTarget, duration_s: float) -> None:
-        """Count a health check. Runs on the background thread."""
+        """Add a health check's duration to its agent's metrics.
+
+        This runs on the background thread.
+        """
         agent = MemberName.parse(target[0]).agent
         if agent not in self._check_counters:
             self._check_counters[agent] = CounterFile(self._directory / build_probes_file_name(agent))
@@ -206,7 +218,7 @@ class ProberActor(ProcessActor):
 def _prepare_add_call(
     probes: HealthWatch[ProbeTarget] | PlainProbes[ProbeTarget], target: ProbeTarget, request: WatchMember
 ) -> Callable[[], None]:
-    """Return the call with which the background thread begins to watch a member."""
+    """Return a function that the background thread calls to start checking a member's health."""
     plan = request.plan
     if isinstance(probes, PlainProbes):
         plain_target = PlainTarget(

@@ -1,4 +1,4 @@
-"""Tells the registry which members of an agent serve: first all of them, and then every change."""
+"""Registers an agent's serving members with the registry, first all of them and then each change."""
 
 from __future__ import annotations
 
@@ -17,17 +17,20 @@ from quaestor_actors.core.member.state import RegisterMember, to_successor_id
 from quaestor_actors.core.states import MemberState
 
 MemberRegistrations = Mapping[str, tuple[Registration, ...]]
-"""The registrations of each member that has any."""
+"""The service registrations of an agent's members, by member id."""
 
 
 class AgentRegistrations:
-    """The registrations of one agent.
+    """Registers and deregisters the locations of one agent's members with the registry.
 
     It remembers what it has registered. So it deregisters exactly that, even if the specification has changed since.
     """
 
     def __init__(self, owner: TreeActor, specs: AgentSpecifications) -> None:
-        """Begin without a registry; until there is one, nothing is sent."""
+        """Create the object without a registry.
+
+        Nothing is sent until a registry is attached.
+        """
         self._owner = owner
         self._specs = specs
         self._agent = specs.plan.spec.agent_type
@@ -35,10 +38,10 @@ class AgentRegistrations:
         self._epoch = 0
         self._registrations_by_member: dict[str, tuple[Registration, ...]] = {}
         self._uses_previous_spec = False
-        """Whether members were registered by the previous specification at the last `refresh_outdated`."""
+        """Whether members were still registered under the previous specification at the last refresh."""
 
     def attach_registry(self, registry: ActorAddress | CarriedAddress, epoch: int, group: AgentState) -> None:
-        """Send all registrations to a new registry."""
+        """Start using a new registry actor, and send it all registrations."""
         self._registry, self._epoch = registry, epoch
         self._announce_all(self._collect_registrations(group))
 
@@ -48,7 +51,7 @@ class AgentRegistrations:
             self._announce_all(current)
 
     def refresh_outdated(self, group: AgentState) -> None:
-        """Register the members anew when a trial has given them the new health check, and its specification."""
+        """Register the members again once a trial has moved them to the new health check and specification."""
         if self._uses_previous_spec and not group.trial.keeps_previous_check:
             self.sync(group)
         self._uses_previous_spec = group.trial.keeps_previous_check
@@ -59,7 +62,7 @@ class AgentRegistrations:
         return self._keep_incarnations({name: registrations for name, registrations in found.items() if registrations})
 
     def _keep_incarnations(self, by_member: MemberRegistrations) -> MemberRegistrations:
-        """Return the registrations with the incarnations under which their locations are known.
+        """Return the registrations, keeping the old incarnation of each location that is already registered.
 
         A successor on a shared port has a later incarnation. If that were sent, balancers would drop the location, and
         check it anew.
@@ -85,7 +88,10 @@ class AgentRegistrations:
         self._owner.send(self._registry, message)
 
     def switch_to_successor(self, name: str) -> None:
-        """Give a member's successor the member's name. The registry knows only locations."""
+        """Move the registrations of a member's successor to the member's name.
+
+        The registry needs no message, because it knows only locations.
+        """
         if second := self._registrations_by_member.pop(to_successor_id(name), ()):
             self._registrations_by_member.update(
                 {name: second, to_successor_id(name): self._registrations_by_member.get(name, ())}
@@ -93,7 +99,7 @@ class AgentRegistrations:
         # Otherwise both have the same port, and clients continue to use that location.
 
     def register(self, effect: RegisterMember, group: AgentState) -> None:
-        """Make a member discoverable."""
+        """Register a member's locations, so that clients can discover it."""
         member = group.find_process(effect.member_id)
         if member is not None and member.incarnation == effect.incarnation:
             self._set_registrations(effect.member_id, self._specs.list_registrations(member, group))
@@ -106,7 +112,7 @@ class AgentRegistrations:
         self._set_registrations(member_id, ())
 
     def _set_registrations(self, member_id: str, registrations: tuple[Registration, ...]) -> None:
-        """Register a member under these locations alone; without any, deregister it."""
+        """Replace a member's registrations, or deregister the member if there are none."""
         if self._registry is None:
             return
         known, current = self._registrations_by_member.pop(member_id, ()), {each.location for each in registrations}

@@ -1,4 +1,4 @@
-"""Reports an agent to the root: first all of its members, and then those that have changed."""
+"""Reports an agent's state to the root actor, first with all members and then with the changed ones."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _ReportedAgent:
-    """What the root learns about an agent, apart from its members."""
+    """The agent-level part of a supervisor's report to the root, without the members."""
 
     report: AgentReport
     grant: int
@@ -37,7 +37,7 @@ class _ReportedAgent:
 
 
 class AgentReporter:
-    """Remembers what the root knows about one agent, and sends it the differences."""
+    """Sends the root actor the changes in one agent's state since the last report."""
 
     def __init__(
         self,
@@ -53,16 +53,16 @@ class AgentReporter:
         self._starts = starts
         self._orphans = orphans
         self.command_number = 0
-        """The number of the last command of an operator."""
+        """The sequence number of the last operator command that the supervisor received."""
         self._last_agent: _ReportedAgent | None = None
-        """The agent in the last report; None before the first one."""
+        """The agent summary that was last sent to the root, or None before the first report."""
         self._last_members: Mapping[str, SupervisedMember] = {}
         self._last_successors: Mapping[str, SupervisedMember] = {}
         self._last_blocking_reason = ""
         self._last_objections: Mapping[str, str] = {}
 
     def report_changes(self, group: AgentState, job: JobRuns | None) -> None:
-        """Report what has changed since the last report, if anything has."""
+        """Send the root whatever has changed in the agent since the last report."""
         agent, objections = self._summarize_agent(group, job), list_visible_objections(group.offers)
         # A service may have become a job, or a job a service.
         is_complete = self._last_agent is None or (self._last_agent.job is None) != (job is None)
@@ -112,7 +112,10 @@ class AgentReporter:
         )
 
     def _affects_all_views(self, agent: _ReportedAgent, objections: Mapping[str, str]) -> bool:
-        """Return whether something has changed that a member's view shows, and that is not in the member's state."""
+        """Return whether an agent-level change requires the views of all members to be sent again.
+
+        That is a change that a member's view shows, but that is not in the member's state.
+        """
         report, last = agent.report, (self._last_agent or agent).report
         is_other_trial = last.change != report.change and bool(last.affected or report.affected)
         return (

@@ -1,4 +1,4 @@
-"""The specifications by which the members of one agent are started, checked and registered.
+"""Chooses the specification by which each member of an agent is started, checked and registered.
 
 There may be several. While a change is on trial, some members have the last good one. And a process that was started
 with another address or certificate can be reached only there.
@@ -28,20 +28,23 @@ from quaestor_actors.core.spec import AgentSpec
 
 
 class AgentSpecifications:
-    """The current plan of an agent, and the earlier specifications that its processes still need."""
+    """An agent's current specification, and the earlier ones that its running processes still use."""
 
     def __init__(self, plan: AgentPlan, runtime_directory: Path) -> None:
         """Store the first plan, and the cluster's runtime directory."""
         self.runtime_directory = runtime_directory
         self._earlier_specs: earlier_specs.EarlierSpecs = {}
         self._never_twice_fingerprints: set[str] = set()
-        """The fingerprints of processes that were started with `neverRunTwice`."""
+        """The specification fingerprints of the processes that were started with `neverRunTwice`."""
         self._secrets: frozenset[str] = frozenset()
-        """The secrets from `envFile` of all plans so far: a process may have any of them."""
+        """The secret values from `envFile` in all of the agent's plans so far, which are masked in output.
+
+        A process may have any of them.
+        """
         self.apply_plan(plan)
 
     def apply_plan(self, plan: AgentPlan) -> None:
-        """Make a plan the current one, and locate its programs on this machine."""
+        """Make a plan the agent's current one, and locate its executables on this machine."""
         previous = None if plan.previous is None else start_prerequisites.locate_executable(plan.previous)
         self.plan = replace(plan, spec=start_prerequisites.locate_executable(plan.spec), previous=previous)
         self._secrets |= select_secrets((*plan.spec.secrets, *(() if previous is None else previous.secrets)))
@@ -58,20 +61,26 @@ class AgentSpecifications:
         return signal.Signals[self.plan.spec.stop.signal]
 
     def mask_secrets(self, text: str) -> str:
-        """Return a text of a member or its health check without secrets, because it reaches events and alerts."""
+        """Return a member's output or health check message with its secrets masked.
+
+        Such texts reach events and alerts.
+        """
         # A member may read the file of another agent itself, or get a secret from that agent.
         secrets = self._secrets | kept_secrets.read_secret_values(self.runtime_directory) if text else None
         return mask_secrets(text, secrets) if secrets else text
 
     def remember_spec(self, members: Mapping[str, SupervisedMember], spec: AgentSpec) -> None:
-        """Remember the specification from which members were started, before another one comes."""
+        """Remember the specification that the running members were started with, before a new one replaces it."""
         self._earlier_specs = earlier_specs.remember_live_specs(self._earlier_specs, members, spec)
         self._never_twice_fingerprints = {
             members[name].fingerprint for name, (_, each) in self._earlier_specs.items() if each.never_run_twice
         }
 
     def choose_rules(self, group: AgentState) -> MemberRules:
-        """Return the rules of the plan. A change that takes `neverRunTwice` away still starts no successor."""
+        """Return the agent's supervision rules, with successors disabled while `neverRunTwice` still applies.
+
+        A change that removes `neverRunTwice` still starts no successor.
+        """
         previous = self.plan.previous
         old = (
             (self._never_twice_fingerprints - {*self._fingerprints.values()}) if self._never_twice_fingerprints else ()
@@ -81,7 +90,10 @@ class AgentSpecifications:
         return replace(self.plan.rules, max_surge=0) if is_alone else self.plan.rules
 
     def build_reconfigured_event(self, *, by: str = "") -> MembersReconfigured:
-        """Return the event by which the agent's group learns of the plan; `by` names who has scaled the agent."""
+        """Build the event that tells the agent's state machine about the current plan.
+
+        `by` names who has scaled the agent.
+        """
         plan = self.plan
         previous: dict[str, str] | None = {} if plan.is_new else None
         event = replace(
@@ -98,7 +110,10 @@ class AgentSpecifications:
         return replace(event, added_reason=f"added by {by}", removed_reason=f"removed by {by}") if by else event
 
     def select_start_spec(self, member_id: str, group: AgentState) -> AgentSpec:
-        """Return the specification for a member's next process: the last good one until the rollout reaches it."""
+        """Return the specification with which a member's next process is started.
+
+        That is the last good one until the rollout reaches the member.
+        """
         name = strip_successor_suffix(member_id)
         successor = group.successors.get(name) if name != member_id else None
         wanted = group.configured_fingerprints.get(name) if successor is None else successor.fingerprint
@@ -107,7 +122,7 @@ class AgentSpecifications:
         return self.plan.previous
 
     def select_reach_spec(self, member: SupervisedMember, group: AgentState) -> AgentSpec:
-        """Return the specification by which a member is checked and registered."""
+        """Return the specification by which a running member is health-checked and registered."""
         name, previous = strip_successor_suffix(member.member_id), self.plan.previous
         if previous is not None and member.fingerprint != self._fingerprints.get(name):
             return earlier_specs.select_probe_spec(member, previous, self._previous_fingerprints, self._earlier_specs)
@@ -116,7 +131,7 @@ class AgentSpecifications:
         return earlier_specs.select_probe_spec(member, self.plan.spec, self._fingerprints, self._earlier_specs)
 
     def list_registrations(self, member: SupervisedMember, group: AgentState) -> tuple[Registration, ...]:
-        """Return the registrations that a process has while it serves."""
+        """Return the service registrations that a member's process should have while it serves."""
         is_successor = member.member_id != strip_successor_suffix(member.member_id)
         if member.port is None or (is_successor and group.shares_port(member)):
             # A location has one registration, that of the member itself.
@@ -124,7 +139,7 @@ class AgentSpecifications:
         return build_registrations(self.select_reach_spec(member, group), member.port, member.incarnation)
 
     def select_probe_plan(self, member: SupervisedMember, group: AgentState) -> ProbePlan:
-        """Return the plan for a member's health check."""
+        """Return the settings for a member's health check."""
         spec = self.select_reach_spec(member, group)
         if spec is self.plan.previous:
             return self._previous_probe_plan

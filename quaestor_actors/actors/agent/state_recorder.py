@@ -18,15 +18,18 @@ from quaestor_actors.core.metrics.counter_files import build_restarts_file_name
 
 
 class AgentStateRecorder:
-    """Writes the state file, the event ring and the restart counters of one agent."""
+    """Writes the state file, the event log and the restart counters of one agent."""
 
     def __init__(self, owner: TreeActor, specs: AgentSpecifications, *, state_path: Path, log_directory: Path) -> None:
-        """Store the files; nothing is read or written yet."""
+        """Create the recorder without reading or writing any file."""
         agent = specs.plan.spec.agent_type
         self._owner = owner
         self._specs = specs
         self.ring = EventRing(owner, log_directory / f"{agent}.events")
-        """The agent's events. All parts write to this ring, so events that wait for disk space keep their order."""
+        """The writer of the agent's event log, which all components of the supervisor share.
+
+        So events that wait for disk space keep their order.
+        """
         self._state_file = owner.env.make(StateFile, state_path)
         self._restart_counters = CounterFile(state_path.with_name(build_restarts_file_name(agent)))
         self._last_saved_group = AgentState()
@@ -34,16 +37,19 @@ class AgentStateRecorder:
 
     @property
     def has_unsaved_changes(self) -> bool:
-        """Whether something could not be written, so that `save` must be called again later."""
+        """Whether a write has failed, so that `save` must be called again later."""
         return self._has_write_failed or not self._restart_counters.is_backed_by_file
 
     def load(self) -> AgentState:
-        """Return the predecessor's state. The first events will be the differences from it."""
+        """Load the agent's state that the previous supervisor saved.
+
+        The first events will be the differences from it.
+        """
         self._last_saved_group = self._state_file.load()
         return self._last_saved_group
 
     def save(self, group: AgentState) -> None:
-        """Save the state, then the events and restarts since the last call.
+        """Save the agent's state, and then the events and restarts that happened since the last save.
 
         If the state cannot be written, members keep running all the same. The next supervisor then finds them by their
         environment tags.
@@ -70,5 +76,8 @@ class AgentStateRecorder:
         self._restart_counters.restore_file_if_removed()
 
     def remove(self) -> None:
-        """Remove the state file, after every member has stopped. The events stay."""
+        """Remove the agent's state file after every member has stopped.
+
+        The event log stays.
+        """
         self._state_file.remove()

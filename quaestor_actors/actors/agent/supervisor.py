@@ -50,14 +50,23 @@ from quaestor_actors.core.states import AgentPhase, MemberState
 
 PERIODIC_CHECK_KEY = "periodic check"
 MAX_CHECK_INTERVAL_S = 10.0
-"""The longest time between two periodic checks; a shorter heartbeat makes them more frequent."""
+"""The maximum seconds between two periodic checks, which save the state and measure memory.
+
+A shorter heartbeat makes them more frequent.
+"""
 
 
 class AgentSupervisor(CarriedActor):
-    """Holds the state of an agent's members, and passes events and effects between its parts."""
+    """The actor that supervises the members of one agent.
+
+    It holds their state, and passes events and effects between its components.
+    """
 
     def _start_agent(self, message: StartAgent) -> None:
-        """Create the parts, adopt the members that run, and start the others. This handles the first message."""
+        """Set up the supervisor, adopt the members that already run, and start the others.
+
+        This handles the first message.
+        """
         state_path, logs, tag = message.state_path, message.log_directory, str(message.state_path)
         environment = self.compute_once_per_handler("environment", lambda: dict(message.environment))
         self._specs = specs = AgentSpecifications(message.plan, state_path.parent.parent)
@@ -89,7 +98,7 @@ class AgentSupervisor(CarriedActor):
     # From messages, wakeups and exits to events
 
     def receive(self, message: Any, _sender: ActorAddress) -> None:  # noqa: C901, PLR0912 - a table
-        """Handle messages of the root and of the prober."""
+        """Handle a message from the root actor or the prober."""
         match message:
             case StartAgent():
                 self._start_agent(message)
@@ -123,7 +132,7 @@ class AgentSupervisor(CarriedActor):
                 self.log.warning("unexpected message %s", type(message).__name__)
 
     def on_wake(self, key: str) -> None:
-        """Pass a wakeup to the part that has asked for it."""
+        """Pass an expired timer on to the component of the supervisor that set it."""
         match key:
             case _ if key == PERIODIC_CHECK_KEY:
                 self._run_periodic_check()
@@ -146,7 +155,7 @@ class AgentSupervisor(CarriedActor):
                 self._apply_events(*gate_events, *self._processes.measure_cpu_waits(self._group), DeadlinesDue())
 
     def on_descriptors_handled(self) -> None:
-        """Decide together on all members that ended at the same time, so the state is written only once.
+        """Handle all member exits that happened at the same time together, so the state is written only once.
 
         Clients wait for the next processes. So these start before the readable details of the exits are looked up.
         """
@@ -172,7 +181,7 @@ class AgentSupervisor(CarriedActor):
         self._processes.poll_logs()
 
     def _run_periodic_check(self) -> None:
-        """Save any unsaved state, and measure the members if they are recycled by memory."""
+        """Save any unsaved state, and measure the members' memory if they are restarted above a memory limit."""
         # The directory of the state file may have been removed and made anew.
         self._recorder.save(self._group)
         if self._specs.plan.rules.recycling_bytes:
@@ -190,7 +199,7 @@ class AgentSupervisor(CarriedActor):
         moment: DecisionMoment | None = None,
         spawn_results: SpawnResults | None = None,
     ) -> None:
-        """Decide on events and perform the effects, until no further facts follow from them.
+        """Feed events to the agent's state machine and perform its effects, until they cause no more events.
 
         Args:
             events: the events of the first decision.
@@ -209,7 +218,7 @@ class AgentSupervisor(CarriedActor):
             self._finish_decisions()
 
     def _finish_decisions(self) -> None:
-        """Bring the parts in line with the new state, report it, and end if the agent has stopped."""
+        """Update probes, registrations and reports for the agent's new state, and exit if it has stopped."""
         is_stopping, have_stopped = self._group.phase is AgentPhase.STOPPING, are_all_stopped(self._group)
         if have_stopped or not is_stopping:
             self._orphans.signal_orphans(self._specs.stop_signal)
@@ -242,7 +251,7 @@ class AgentSupervisor(CarriedActor):
         self.end()
 
     def on_exit(self) -> None:
-        """Release the members' processes and files. The processes keep running."""
+        """Stop watching the members' processes and files, and leave the processes running."""
         self.get_shared_part(HostStartLimiter).update_agent(self, (), waits=False)
         # After a crash in `_start_agent`, parts may be missing.
         for part in (getattr(self, "_processes", None), getattr(self, "_orphans", None)):

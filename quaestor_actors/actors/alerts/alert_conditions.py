@@ -1,4 +1,4 @@
-"""Pure functions that derive a cluster's current alert conditions from the latest views that its root has sent."""
+"""Pure functions that derive a cluster's alert conditions from the status that its root has sent."""
 
 from __future__ import annotations
 
@@ -34,20 +34,20 @@ from quaestor_actors.core.states import (
 )
 
 RECOVERY_PERIOD_S = 30.0
-"""The time without an alert condition after which a subject counts as recovered."""
+"""The seconds for which a member, actor or host must be healthy to count as recovered."""
 SAME_INCIDENT_WINDOW_S = 600.0
-"""The time within which the same condition on two hosts counts as one incident."""
+"""The seconds within which the same alert condition on two hosts counts as one incident."""
 CONFIGURATION_SUBJECT = "the changed configuration"
 ETCD_SUBJECT = "etcd"
 DATABASE_SUBJECT = "etcd's database"
 
 ConditionStream = Iterator[AlertCondition | str]
-"""An iterator of alert conditions, and of the names of subjects whose state is currently unknown."""
+"""An iterator of alert conditions, mixed with the names of alert subjects whose state is unknown."""
 
 
 @dataclass(slots=True, kw_only=True)
 class LatestViews:
-    """The latest views of one host's tree, and of the other hosts."""
+    """The latest known status of this host's members, agents and actors, and of the other hosts."""
 
     members: dict[str, MemberView] = field(default_factory=dict)
     agents: dict[str, AgentView] = field(default_factory=dict)
@@ -55,21 +55,21 @@ class LatestViews:
     registry: RegistryView | None = None
     configuration: ConfigurationView | None = None
     hosts: dict[str, HostView] = field(default_factory=dict)
-    """The hosts by name, in the order of the configuration. Empty if the cluster has one host."""
+    """The views of the cluster's hosts by name, in configuration order, or empty for a single host."""
     ejected_members: dict[str, MemberView] = field(default_factory=dict)
-    """The members that were ejected in the last answer of the balancers, with their errors."""
+    """The members that the balancers last reported as ejected, with their error rates."""
     last_ejected_at: dict[str, float] = field(default_factory=dict)
     """When each member that has not yet recovered was last seen ejected, in seconds since the epoch."""
 
     def replace_tree(self, tree: TreeView) -> None:
-        """Replace the views with those of a whole tree."""
+        """Replace the stored views with a full snapshot of the supervision tree."""
         self.members = {each.member: each for each in tree.members}
         self.agents = {each.agent: each for each in tree.agents}
         self.actors = {each.name: each for each in tree.actors}
         self.registry, self.configuration = tree.registry, tree.change
 
     def apply_change(self, change: TreeChanged) -> None:
-        """Update the views with a change of the tree."""
+        """Update the stored views with an incremental change of the supervision tree."""
         self.members.update({each.member: each for each in change.members})
         for name in change.removed_members:
             self.members.pop(name, None)
@@ -81,7 +81,10 @@ class LatestViews:
         self.hosts.update({each.name: each for each in change.hosts if each.name in self.hosts})
 
     def update_ejections(self, reply: LoadsReply, *, at: float) -> None:
-        """Update the ejected members from the balancers' answer. A restarted balancer needs calls to eject again."""
+        """Update the list of ejected members from the balancers' load report.
+
+        A restarted balancer needs calls before it ejects a member again.
+        """
         members = add_error_rates(self.members.values(), reply.loads)
         self.ejected_members = {each.member: each for each in members if each.ejected_at is not None}
         earlier = self.last_ejected_at if reply.is_complete else dict.fromkeys(self.last_ejected_at, at)
@@ -133,7 +136,7 @@ def find_last_failed_member(members: Iterable[MemberView]) -> MemberView | None:
 
 
 def _find_job_conditions(one: MemberView, *, subject: str) -> ConditionStream:
-    """Yield the failure of a job, which lasts until a run succeeds."""
+    """Yield the alert condition of a failed job, which lasts until a run succeeds."""
     if one.failed_at is not None:
         yield AlertCondition(
             subject=subject,
@@ -146,7 +149,10 @@ def _find_job_conditions(one: MemberView, *, subject: str) -> ConditionStream:
 
 
 def _build_ejection_condition(one: MemberView | None, *, subject: str) -> AlertCondition | str:
-    """Return the alert condition of an ejected member, or only the subject if its ejection has just ended (None)."""
+    """Return the alert condition of an ejected member, or only its subject if the ejection just ended.
+
+    The member is None in that case.
+    """
     if one is None:
         return subject
     rate = "" if one.error_rate is None else f" with an error rate of {describe_error_rate(one.error_rate)}"
@@ -298,7 +304,10 @@ def _build_config_condition(reason: str, since: float, *, stage: str, is_delayed
 def suppress_duplicate_conditions(
     conditions: Iterable[AlertCondition | str], views: LatestViews, *, own: str, at: float
 ) -> ConditionStream:
-    """Yield the cluster's conditions, but only the subject of those that an earlier configured host reports."""
+    """Filter out the cluster-wide alert conditions that a host earlier in the configuration reports.
+
+    Only the subject of such a condition is yielded.
+    """
     elsewhere = [
         condition
         for tree in _iter_preceding_trees(own, views.hosts)
@@ -314,7 +323,7 @@ def suppress_duplicate_conditions(
 
 
 def _iter_preceding_trees(own: str, hosts: Mapping[str, HostView]) -> Iterator[TreeView]:
-    """Yield the trees of the joined hosts that precede this one in the configuration."""
+    """Yield the tree views of the joined hosts that come before this host in the configuration."""
     for name, host in hosts.items():
         if name == own:
             return
@@ -325,7 +334,9 @@ def _iter_preceding_trees(own: str, hosts: Mapping[str, HostView]) -> Iterator[T
 def find_lost_host_conditions(
     hosts: Mapping[str, HostView], known: frozenset[str], *, own: str, at: float
 ) -> ConditionStream:
-    """Yield a condition for each lost host, if this host is the one to report it: the first one that is up.
+    """Yield an alert condition for each lost host, if this host is responsible for reporting it.
+
+    The first host that is up is responsible.
 
     Args:
         hosts: in the order of the configuration.
@@ -350,7 +361,7 @@ def find_lost_host_conditions(
 
 
 def compute_expected_hosts(hosts: Mapping[str, HostView], before: frozenset[str]) -> frozenset[str]:
-    """Return the hosts that should be up: all that have joined and have not left gracefully."""
+    """Return the hosts that should be up, because they have joined and have not left gracefully."""
     joined = {name for name, host in hosts.items() if host.state == HostPresence.JOINED}
     left = {name for name, host in hosts.items() if host.state == HostPresence.LOST and host.reason == LEFT_REASON}
     return frozenset(((before | joined) - left) & hosts.keys())

@@ -1,4 +1,6 @@
-"""The notifier: alerts people to incidents. It follows the tree, and sends each message from a separate process.
+"""The notifier actor, which watches the cluster's status and sends alerts about incidents.
+
+Each message is sent from a separate process.
 
 Each decision is on disk before anything is sent. So a message may arrive twice after a crash, but none is lost.
 """
@@ -43,17 +45,20 @@ from quaestor_actors.util.certificate_times import read_validity
 
 RING_NAME = "notifier.events"
 CHECK_INTERVAL_S = 5.0
-"""The seconds between two polls of what sends no updates: other hosts, balancers, refused files, and the clock."""
+"""The seconds between two polls of the alert sources that send no updates.
+
+These are other hosts, balancers, refused configuration files and the clock.
+"""
 FAST_CHECK_INTERVAL_S = 1.0
-"""The seconds between two polls while there is an alert condition that may have to be reported."""
+"""The seconds between two polls while an alert condition is waiting to be reported."""
 CERTIFICATE_CHECK_INTERVAL_S = 3600.0
 FINAL_SEND_TIMEOUT_S = 10.0
-"""The time for which the notifier keeps sending after the cluster has stopped because of a failure."""
+"""The seconds for which the notifier keeps sending alerts after a failure has stopped the cluster."""
 
 
 @dataclass(slots=True, kw_only=True)
 class ReceiverState:
-    """The state of one alert receiver: its specification, incidents, outbox and running send process."""
+    """The specification, incidents, outbox and running send process of one alert receiver."""
 
     spec: ReceiverSpec
     state: IncidentState
@@ -62,7 +67,10 @@ class ReceiverState:
 
 
 class NotifierActor(ProcessActor):
-    """The actor that runs `core.alerts.incidents` and `core.alerts.delivery`."""
+    """The actor that detects incidents and delivers alerts about them to the configured receivers.
+
+    The decisions are in `core.alerts.incidents` and `core.alerts.delivery`.
+    """
 
     _start_message: StartNotifier
     _ring: EventRing
@@ -73,7 +81,7 @@ class NotifierActor(ProcessActor):
         self._receivers: dict[str, ReceiverState] = {}
         self._views = LatestViews()
         self._has_snapshot = False
-        """Whether the views cover a whole tree."""
+        """Whether a full snapshot of the supervision tree has been received."""
         self._expected_hosts: frozenset[str] = frozenset()
         """The names of the hosts that are expected to be up."""
         self._certificate_conditions: tuple[AlertCondition, ...] = ()
@@ -82,12 +90,12 @@ class NotifierActor(ProcessActor):
         self._saved_state = alert_file.SavedAlerts()
         self._is_writable = True
         self._is_cluster_ending = False
-        """Whether the cluster is stopping, so that everything that stops is meant to stop."""
+        """Whether the cluster is stopping, in which case stopped members cause no alerts."""
         self._has_cluster_failed = False
         self._is_stopping = False
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
-        """Handle messages of the root, and the answers about other hosts and about the errors of members."""
+        """Handle the root's commands, and status updates about the tree, other hosts and ejected members."""
         match message:
             case StartNotifier():
                 self._start_notifier(message, sender)
@@ -101,7 +109,7 @@ class NotifierActor(ProcessActor):
                 self.log.warning("unexpected message %s", type(message).__name__)
 
     def on_wake(self, key: str) -> None:
-        """Check the conditions again, send due notifications, or end an attempt that takes too long."""
+        """Handle a timer by checking alert conditions, sending due notifications or aborting a slow send."""
         match key.split(maxsplit=1):
             case ["check"]:
                 self._request_host_states()
@@ -175,13 +183,16 @@ class NotifierActor(ProcessActor):
         self.send(self.parent, HostsRequest(request_id="", asks=asks))
 
     def _request_loads(self) -> None:
-        """Ask which members are ejected. The balancer that knows may be on another host, which sends no updates."""
+        """Ask the balancers, through the root, which members are ejected.
+
+        The balancer that knows may be on another host, which sends no updates.
+        """
         if not self._is_cluster_ending:
             self.send(self.parent, LoadsRequest(request_id=""))
             self.wake_at("loads", self.env.clock() + CHECK_INTERVAL_S)
 
     def _check_conditions(self) -> None:
-        """Compare the current alert conditions with the incidents that the receivers know."""
+        """Collect the current alert conditions, and notify the receivers of new and resolved incidents."""
         if self._is_cluster_ending or not self._has_snapshot:
             return
         at, host = self.env.wall_clock(), self._start_message.host
@@ -211,7 +222,7 @@ class NotifierActor(ProcessActor):
         )
 
     def _read_config_refusal(self) -> tuple[str, float] | None:
-        """Return why and since when the launcher refuses the configuration files, or None."""
+        """Return why and since when the launcher refuses the configuration files, or None if it accepts them."""
         lines = refused_configuration.read_refusal(self._start_message.directory)
         if not lines:
             return None
@@ -276,7 +287,7 @@ class NotifierActor(ProcessActor):
         self._send_due_notifications()
 
     def _read_member_output(self, announcement: SendAlert) -> tuple[str, ...]:
-        """Return the last lines of the member that a message is about."""
+        """Return the last log lines of the member that an alert is about."""
         member = next((condition.member for condition in announcement.conditions), "")
         if not member:
             return ()
@@ -338,7 +349,7 @@ class NotifierActor(ProcessActor):
             self._send_due_notifications()
 
     def _apply_send_outcome(self, receiver: ReceiverState, outcome: DeliveryOutcome) -> None:
-        """Record whether the notification that was being sent has arrived or failed."""
+        """Record whether the notification that was being sent to a receiver was delivered or failed."""
         notification = next(
             each for each in receiver.outbox.notifications if each.number == receiver.outbox.in_flight_number
         )
@@ -367,7 +378,10 @@ class NotifierActor(ProcessActor):
     # Stopping
 
     def _stop(self) -> None:
-        """End once the running sends have finished. If the cluster has failed, first send all that is due."""
+        """Stop the notifier once the sends in progress have finished.
+
+        If the cluster has failed, all due notifications are sent first.
+        """
         if not self._is_stopping:
             self._is_stopping = self._is_cluster_ending = True
             self.wake_at("end", self.env.clock() + FINAL_SEND_TIMEOUT_S)

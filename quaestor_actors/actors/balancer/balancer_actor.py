@@ -1,4 +1,7 @@
-"""The balancer actor. It follows the registry, and owns the threads that watch all locations and answer clients."""
+"""The balancer actor, which feeds registry changes to the balancer's gRPC server.
+
+It owns the threads that watch all locations and answer clients.
+"""
 
 from __future__ import annotations
 
@@ -32,30 +35,36 @@ if TYPE_CHECKING:
     from quaestor_actors.core.xds.clients import XdsRejected
 
 DRAIN_GRACE_S = 1.0
-"""The time that running requests get after the balancer has reported NOT_SERVING. They need milliseconds."""
+"""The seconds that running requests get to finish after the balancer has reported NOT_SERVING.
+
+They need milliseconds.
+"""
 
 UPDATE_INTERVAL_S = 0.1
-"""The interval between two messages that report changed locations.
+"""The minimum seconds between two messages that report changed locations to the root.
 
 When thousands of locations change at the same time, one message for each would burden three processes.
 """
 
 THREAD_SWITCH_INTERVAL_S = 0.0005
-"""Python's thread switch interval, which is 5 ms by default.
+"""The value for `sys.setswitchinterval` in the balancer's process, a tenth of the default 5 ms.
 
-A request would wait for that time several times while the other thread processes load reports.
+With the default, a request would wait for that time several times while the other thread processes load reports.
 """
 
 
 class BalancerActor(ProcessActor):
-    """The actor that runs `adapters.balancing.balancer`."""
+    """The actor that runs the balancer's gRPC server and keeps it in sync with the registry.
+
+    The server is in `adapters.balancing.balancer`.
+    """
 
     _balancer: BalancerServer
     _xds: XdsClientReporter | None = None
     """The reporter of the xDS clients, or None if the balancer does not serve xDS."""
 
     def __init__(self) -> None:
-        """Wait for `StartBalancer`, which brings the specification."""
+        """Create the actor, which stays idle until `StartBalancer` brings its specification."""
         super().__init__()
         self._notices: Mailbox[BalancerNotice | BaseException] = self.env.make(Mailbox)
         self._change_parts: list[RegistryChanged] = []
@@ -86,7 +95,7 @@ class BalancerActor(ProcessActor):
                 self.log.warning("unexpected message %s", type(message).__name__)
 
     def on_wake(self, key: str) -> None:
-        """Resume sending the balancer's notices after the update interval."""
+        """Resume reporting changed locations to the root once the report interval has passed."""
         if key != "news":
             raise ValueError(f"unknown wake-up: {key}")
         self.watch(self._notices.fd, self._send_notices)
@@ -142,7 +151,10 @@ class BalancerActor(ProcessActor):
         return tuple(_build_load_view(each, self.to_epoch) for each in wanted)
 
     def _list_xds_clients(self, request: ListXdsClients) -> None:
-        """Add this balancer's xDS clients to the request and forward it; the last balancer replies."""
+        """Add this balancer's xDS clients to a list request, and forward it to the next balancer.
+
+        The last balancer replies.
+        """
         if self._xds is not None:
             request = self._xds.add_clients_to_request(request)
         if request.remaining_frontends:
@@ -154,7 +166,10 @@ class BalancerActor(ProcessActor):
             self.send(request.reply_to, reply)
 
     def _on_notice(self, notice: BalancerNotice) -> None:
-        """Handle a notice, on the balancer's thread."""
+        """Queue a notice from the balancer's server for the actor.
+
+        This runs on the server's thread.
+        """
         if isinstance(notice, BalancerServing):
             # The objects that exist now are long-lived. With 10,000 locations, a full garbage collection takes 0.7 s,
             # in which no client gets an answer. So collect once now, before clients come, and exclude these objects

@@ -1,4 +1,6 @@
-"""The clients of a balancer's xDS control plane, as operators see them. Only a balancer that serves xDS needs this.
+"""Reports the clients of a balancer's xDS control plane to operators.
+
+Only a balancer that serves xDS needs this module.
 
 User agents, names and reasons come from the clients. They may contain anything, and leave this module as short lines.
 """
@@ -19,28 +21,34 @@ from quaestor_actors.core.xds.new_rejections import KnownRejections, NewRejectio
 from quaestor_actors.core.xds.stream import WILDCARD
 
 MAX_REASON_CHARS = 1000
-"""The maximum length of a rejection's reason. It is large, because gRPC's validation errors name each wrong field."""
+"""The maximum length of the reason that an xDS client gives for rejecting a resource.
+
+It is large, because gRPC's validation errors name each wrong field.
+"""
 MAX_REPLY_CHARS = 500_000
-"""The maximum characters in one host's answer. The answers of all hosts share one message of at most 4 MiB."""
+"""The maximum number of characters in one host's list of xDS clients.
+
+The answers of all hosts share one message of at most 4 MiB.
+"""
 _CLIENT_OVERHEAD_CHARS = 100
-"""The number of characters that is counted for the fixed parts of a client."""
+"""The estimated characters that each client adds to a reply, apart from its variable texts."""
 
 
 class XdsClientReporter:
     """Lists the xDS clients of a balancer, and reports the resources that they reject."""
 
     def __init__(self, balancer: BalancerServer) -> None:
-        """Store the balancer, which must have been started."""
+        """Create a reporter for a balancer server that has already been started."""
         self._balancer = balancer
         self._known_rejections = KnownRejections()
 
     def collect_new_rejections(self, rejections: Iterable[XdsRejected], now: float) -> list[LocationView]:
-        """Return the rejections that the root does not know yet."""
+        """Return the resource rejections by xDS clients that have not been reported to the root yet."""
         self._known_rejections, found = select_new_rejections(self._known_rejections, rejections, now)
         return [_build_rejection_update(each) for each in found]
 
     def add_clients_to_request(self, request: ListXdsClients) -> ListXdsClients:
-        """Return a request with the clients of this balancer, as far as they fit."""
+        """Return a copy of a list request with this balancer's xDS clients added, up to the size limit."""
         wanted = set(request.about)
         if wanted:
             locations = [each.registration.location for each in self._balancer.build_status().locations]
@@ -84,7 +92,10 @@ def _shorten_to_line(text: str) -> str:
 
 
 def _select_clients_that_fit(clients: Iterable[XdsClientView]) -> Iterator[XdsClientView]:
-    """Yield the clients that fit into the reply. One with too many services is skipped in favour of others."""
+    """Yield the xDS clients that fit into the reply's size limit.
+
+    A client with too many services is skipped in favour of others.
+    """
     free_chars = MAX_REPLY_CHARS
     for one in clients:
         texts = (*one.services, *one.unserved, *(each.reason for each in one.rejections))

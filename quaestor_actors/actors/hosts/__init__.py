@@ -1,1 +1,1 @@
-"""The actors of a cluster on several hosts: one tracks the other hosts, and one places floating members."""
+"""The actors of a multi-host cluster, which track the other hosts and place floating members."""

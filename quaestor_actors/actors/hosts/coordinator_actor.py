@@ -1,4 +1,4 @@
-"""The coordinator actor: it agrees with the other hosts, through etcd, on the places of floating members.
+"""The coordinator actor, which agrees with the other hosts through etcd where floating members run.
 
 Each host has one. It holds the host's lease, grants the root the members that may run here, and kills members that may
 not run here any more. It saves the host's term in a file for the next coordinator, always before it acts on the term.
@@ -40,11 +40,17 @@ from quaestor_actors.core.spec import Slot
 from quaestor_actors.core.store_requests import ClockAdvanced, compute_refresh_interval_s
 
 LEAVE_TIMEOUT_S = 2.5
-"""The time that a stopping coordinator has to release its claims in etcd. Later they end with the lease."""
+"""The seconds that a stopping coordinator has to release its claims on floating members in etcd.
+
+After that, the claims end with the lease.
+"""
 
 
 class CoordinatorActor(ProcessActor):
-    """The actor that runs `core.hosts.coordination`."""
+    """The actor that holds this host's etcd lease and decides which floating members may run here.
+
+    The decisions are in `core.hosts.coordination`.
+    """
 
     _rules: CoordinationRules
     _state: CoordinationState
@@ -63,9 +69,9 @@ class CoordinatorActor(ProcessActor):
         self._watchdog: WatchedProcess | None = None
         self._reported_view: CoordinationView | None = None
         self._job_records: dict[Slot, JobRecord] = {}
-        """The job records that were last sent to the root, by slot."""
+        """The histories of floating jobs that were last sent to the root, by member slot."""
         self._step_answers: dict[Slot, StepAnswer] = {}
-        """The answers about one-off steps that were last sent to the root, by slot."""
+        """The decisions on floating one-off steps that were last sent to the root, by member slot."""
         self._is_stopping = False
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
@@ -84,7 +90,7 @@ class CoordinatorActor(ProcessActor):
                 self.log.warning("unexpected message %s", type(message).__name__)
 
     def on_wake(self, _key: str) -> None:
-        """Stop without waiting any longer for etcd."""
+        """Finish stopping when etcd has not confirmed the host's departure in time."""
         self._end()
 
     def _start(self, message: StartCoordinator, sender: ActorAddress) -> None:
@@ -270,7 +276,10 @@ class CoordinatorActor(ProcessActor):
         self._apply_event(HostLeaving() if message.is_leaving else ClockAdvanced())
 
     def _has_left(self) -> bool:
-        """Return whether the coordinator may end. Unless the host leaves, the next one continues the term."""
+        """Return whether a stopping coordinator has nothing left to release in etcd.
+
+        Unless the host leaves, the next coordinator continues the term.
+        """
         return not self._state.is_leaving or self._state.term is None
 
     def _end(self) -> None:

@@ -1,4 +1,4 @@
-"""The actor that knows the other hosts of a cluster. It passes requests on to their roots, and collects the answers.
+"""The actor that tracks the other hosts of a cluster, forwards requests to them and merges the answers.
 
 Its actor system notifies it when a host comes or goes. All hosts are equal, and no host supervises actors of another
 one. A host that does not answer delays only the requests to it, by a second.
@@ -52,7 +52,10 @@ from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
 
 POLL_INTERVAL_S = 5.0
-"""The time between two status requests to each host. Commands show the last answer when a host is lost."""
+"""The seconds between two status requests to each host.
+
+Commands show the last answer when a host is lost.
+"""
 
 RING_NAME = "hosts.events"
 
@@ -64,16 +67,19 @@ _REQUESTS_SINCE_VERSION_2 = {
     ObservationRequest: "has no observer",
     UsageRequest: "does not measure members",
 }
-"""The requests that version 1 of the messages lacks, each with the explanation shown for such a host."""
+"""The request types that hosts with wire protocol version 1 do not support, each with an explanation."""
 
 _OFFERS_VERSION = 3
-"""The first version of the messages in which a host answers an `OffersRequest`."""
+"""The first wire protocol version in which a host answers an `OffersRequest`."""
 
 LOADS_TIMEOUT_S = 0.4
-"""The time in which the balancers of all hosts must answer. The requester of the loads waits a little longer."""
+"""The seconds within which the balancers of all hosts must answer a request for loads.
+
+The requester of the loads waits a little longer.
+"""
 
 GREETING_TIMEOUT_S = 2.0
-"""The time after this actor's start within which a host must greet, or it counts as down."""
+"""The seconds after this actor's start within which a host must connect, or it counts as down."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,7 +92,10 @@ class _PendingRequest:
 
 
 class HostsActor(ProcessActor):
-    """The actor that runs `core.hosts.membership` and `core.hosts.inquiry`."""
+    """The actor that tracks which hosts of the cluster are up, and sends requests to them.
+
+    The decisions are in `core.hosts.membership` and `core.hosts.inquiry`.
+    """
 
     _ring: EventRing
     _own_host: str
@@ -98,13 +107,13 @@ class HostsActor(ProcessActor):
         super().__init__()
         self._membership = HostMembership()
         self._last_trees: dict[str, tuple[TreeView, float]] = {}
-        """The last status of each host, and its time in seconds since the epoch."""
+        """The last status of each host, with the time of its arrival in seconds since the epoch."""
         self._pending_requests: dict[str, _PendingRequest] = {}
         """The requests that wait for answers of hosts, by request number."""
         self._last_request_number = 0
 
     def receive(self, message: Any, sender: ActorAddress) -> None:  # noqa: C901 - a table
-        """Handle updates of the actor system, requests, and answers of other hosts."""
+        """Handle a notice that a host has joined or left, a request for other hosts, or a host's answer."""
         match message:
             case StartHosts():
                 self._start(message, sender)
@@ -135,7 +144,7 @@ class HostsActor(ProcessActor):
                 self.log.warning("unexpected message %s", type(message).__name__)
 
     def on_wake(self, key: str) -> None:
-        """Ask all hosts for their status, or stop waiting for answers."""
+        """Handle a timer by polling the hosts' status, retrying event writes or ending overdue requests."""
         if key == "poll":
             self._poll_hosts()
         elif key == event_ring.WAKE_KEY:
@@ -229,12 +238,15 @@ class HostsActor(ProcessActor):
         self._send_to_hosts(request, dict.fromkeys(self._list_candidate_hosts(request), question), reply_to)
 
     def _list_candidate_hosts(self, request: FindActorOnOtherHosts) -> list[str]:
-        """Return the other hosts that may have the actor."""
+        """Return the other hosts on which the requested actor may run."""
         others = [name for name in self._membership.hosts if name != self._own_host]
         return [name for name in others if request.host in {"", name}]
 
     def _list_hosts_with_offers(self) -> list[KnownHost]:
-        """Return the other hosts that must report their balancers' offers: those that are up and support it."""
+        """Return the other hosts that must be asked what their balancers offer to clients.
+
+        These are the hosts that are up and support the request.
+        """
         now, found = self.env.clock(), []
         for host in self._membership.hosts.values():
             # Without a root and with a reason, it has no version of the messages in common with this host.
@@ -367,11 +379,14 @@ def _choose_timeout(request: _HostRequest) -> float:
 
 
 def _format_address(address: ActorAddress) -> str:
-    """Return an address in the form of the configuration."""
+    """Format a Thespian actor address as `host:port`, as in the configuration."""
     host, port = address.addressDetails.sockname[:2]
     return f"{host}:{port}"
 
 
 def _build_request_id(number: int, host: str) -> str:
-    """Return the id of a request to one host. Number 0 is the regular status request, whose answer is only kept."""
+    """Return the id of a request to one host, made of the request number and the host's name.
+
+    Number 0 is the regular status request, whose answer is only kept.
+    """
     return f"{number} {host}"

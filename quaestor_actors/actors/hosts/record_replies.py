@@ -1,4 +1,4 @@
-"""The answers of a host to requests for its events and for the output of its members.
+"""Answers requests for a host's events and for the log output of its members.
 
 A request names members, agents and actors, and never a file: the files are looked up among those that the cluster
 writes. No answer is larger than a page for each of them.
@@ -28,13 +28,13 @@ from quaestor_actors.core.secrets.masking import prepare_masker
 PAGE_BYTES = 262_144
 
 TYPICAL_EVENT_BYTES = 256
-"""The typical size of an event. It determines the number of events in a page."""
+"""The typical size of an event in bytes, which determines how many events fit into one reply."""
 
 
 def answer_request(
     directory: Path, request: EventsRequest | OutputRequest, *, page_bytes: int = PAGE_BYTES
 ) -> EventsReply | OutputReply:
-    """Return the reply to a request.
+    """Read the events or the member output that a request asks for, and return the reply.
 
     Args:
         directory: the log directory of this host.
@@ -47,7 +47,10 @@ def answer_request(
 
 
 def mask_output(reply: OutputReply, secrets: Iterable[str]) -> OutputReply:
-    """Return a reply without this host's secrets in its lines. The host that asks does not know them."""
+    """Return a copy of an output reply with this host's secrets masked.
+
+    The host that asks does not know these secrets.
+    """
     masker = prepare_masker(frozenset(secrets))
     outputs = (
         replace(each, lines=tuple(mask_lines(masker, each.lines, may_be_cut_at_start=True, may_be_cut_at_end=True)))
@@ -132,7 +135,10 @@ def _compute_clock_offset_s(asked_at: float | None) -> int:
 
 
 def _keep_newest_lines(lines: list[bytes], max_bytes: int) -> list[bytes]:
-    """Return as many of the last lines as fit. If even the last one is too long, its end is cut off."""
+    """Return the last lines that fit into `max_bytes`.
+
+    If even the last line is too long, its end is cut off.
+    """
     kept: list[bytes] = []
     for line in reversed(lines):
         if (max_bytes := max_bytes - len(line) - 1) < 0:

@@ -1,1 +1,4 @@
-"""The messages of actors, launchers and commands. This is the bottom layer of the actors: it imports none of them."""
+"""The message classes that actors, launchers and commands exchange.
+
+This is the bottom layer of the actors: it imports none of them.
+"""

@@ -31,40 +31,46 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentPlan:
-    """The members that an agent's supervisor keeps, and the rules for them."""
+    """The specification, supervision rules and rollout state that the root gives an agent's supervisor."""
 
     spec: AgentSpec
     rules: MemberRules
     heartbeat_interval_s: float
     grant: int = 0
-    """The number of the grant that says which members of a floating agent run here; 0: there is none yet."""
+    """The number of the coordinator's latest assignment of floating members to this host, or 0 for none."""
     change: int = 0
-    """The number of the change that brings `spec`; 0: its members take it on without a trial."""
+    """The number of the configuration change that introduces `spec`, or 0 if it applies without a trial."""
     previous: AgentSpec | None = None
-    """The last good specification, while the change is on trial; None: there is none, or no trial."""
+    """The agent's last good specification while a change is on trial, or None if there is none."""
     previous_rules: MemberRules | None = None
     """The member rules of the last good specification."""
     max_changed_members: int | None = None
-    """The maximum number of members that may change to `spec`; None: all."""
+    """The maximum number of members that may change to `spec`, or None for no limit."""
     control_plane: ControlPlaneTarget | None = None
-    """The control plane at which clients in the members find services by xDS; None: they are not told."""
+    """The xDS control plane that the members' gRPC clients should use, or None if they are given none."""
     host: str = ""
-    """The name of this host among several."""
+    """The name of this host in a multi-host cluster."""
     is_new: bool = False
-    """Whether the change is on trial, and the last good configuration does not have this agent."""
+    """Whether the agent is added by a configuration change that is still on trial."""
     stage: TrialStage = TrialStage.REPLACE
     released: frozenset[str] = frozenset()
     failure: str = ""
-    """The reason why no agent may continue the change. Like `stage` and `released`, from `core.changes.progress`."""
+    """The reason why the configuration change must not continue on any agent, or empty if it may.
+
+    Like `stage` and `released`, it comes from `core.changes.progress`.
+    """
     hold_reason: str = ""
-    """The reason why members must neither start nor be replaced yet; empty: they may."""
+    """The reason why members must neither start nor be replaced yet, or empty if they may."""
     step_permit: StepPermit = field(default_factory=StepPermit)
-    """The coordinator's token and answer for a floating one-off step, which say whether it may run here."""
+    """The coordinator's fencing token and decision on whether a floating one-off step may run on this host."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartAgent:
-    """From the root: adopt the members of a predecessor, start those that are missing, and keep all of them running."""
+    """The root's first message to an agent's supervisor, which tells it to run the agent's members.
+
+    The supervisor adopts the members of a predecessor, starts those that are missing, and keeps all of them running.
+    """
 
     plan: AgentPlan
     environment: tuple[tuple[str, str], ...] = field(repr=False)
@@ -72,40 +78,46 @@ class StartAgent:
     state_path: Path
     log_directory: Path
     gate_open: bool = True
-    """Whether members may start at once; otherwise they wait for OpenAgent."""
+    """Whether the agent's dependencies are met, so that its members may start at once.
+
+    Otherwise they wait for `OpenAgent`.
+    """
     fresh: bool = True
     """Whether the cluster was just launched, so that members that were stopped or given up start again."""
 
 
 @dataclass(frozen=True, slots=True)
 class OpenAgent:
-    """From the root: the agent's dependencies are met, so its members may start."""
+    """The root's notice to a supervisor that the agent's dependencies are met, so its members may start."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigureAgent:
-    """From the root: follow this plan from now on."""
+    """The root's message that gives an agent's supervisor a new plan."""
 
     plan: AgentPlan
     by: str = ""
-    """The client of the HTTP API that has scaled the agent; empty: there is none."""
+    """The name of the HTTP API client that scaled the agent, or empty if none did."""
 
 
 class MemberCommand(StrEnum):
-    """The commands of operators for members."""
+    """A command that an operator can give for members, such as start or drain."""
 
     START = "start"
     STOP = "stop"
     RESTART = "restart"
     DRAIN = "drain"
     RUN_NOW = "run_now"
-    """The command to run a job now. It is only for jobs, so no host of an earlier version gets it."""
+    """The command to run a job now.
+
+    It is only for jobs, so no host of an earlier version gets it.
+    """
     RESTART_ROLLING = "restart_rolling"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CommandMembers:
-    """From an operator, through the root: start, stop, restart or drain these members."""
+    """An operator's command to start, stop, restart or drain members, sent by the root to a supervisor."""
 
     command: MemberCommand
     members: tuple[str, ...]
@@ -114,25 +126,34 @@ class CommandMembers:
     number: int = 0
     """The sequence number of the command; see `AgentChanged.last_command`."""
     record: str = ""
-    """The record from a backup that a job restores before the command."""
+    """The job history from a backup that a job restores before it carries out the command."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegistryAvailable:
-    """From the root: the registry is ready. Send it all registrations, then every change."""
+    """The root's notice to a supervisor that the registry is ready for the agent's registrations.
+
+    The supervisor sends all registrations, and then every change.
+    """
 
     registry: ActorAddress | CarriedAddress
     epoch: int
-    """A number that grows with each of these messages. The agent adds it to all of its messages to the registry."""
+    """A counter that grows with each `RegistryAvailable`, and lets the registry detect stale messages.
+
+    The agent adds it to all of its messages to the registry.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentChanged:
-    """To the root: the changes of this agent and its members."""
+    """A supervisor's report to the root on the changes of its agent and the agent's members."""
 
     agent: str
     incarnation: int
-    """The incarnation of the agent's supervisor. A dead one's last message may follow its successor's first."""
+    """The incarnation of the agent's supervisor, which lets the root ignore stale reports.
+
+    A dead supervisor's last message may follow its successor's first.
+    """
     report: AgentReport
     members: tuple[MemberView, ...] = ()
     removed_members: tuple[str, ...] = ()
@@ -140,20 +161,32 @@ class AgentChanged:
     is_complete: bool = False
     """Whether `members` lists all members, as it does when the supervisor has just adopted them."""
     grant: int = 0
-    """The last grant that the agent has carried out; see `AgentPlan`."""
+    """The number of the last assignment of floating members that the agent has carried out.
+
+    See `AgentPlan`.
+    """
     last_command: int = 0
-    """The number of the last command that the agent has carried out. A successor gets the later ones again."""
+    """The number of the last operator command that the agent has carried out.
+
+    The agent's next supervisor gets the later commands again.
+    """
     restarts: tuple[float, ...] = ()
-    """The times of the members' recent restarts, in seconds since the epoch; only with an intensity."""
+    """The times of the members' recent restarts, in seconds since the epoch.
+
+    They are kept only if the agent has a restart intensity.
+    """
     record: JobRecord | None = None
-    """The record of a floating job that the store should have."""
+    """The history of a floating job that should be stored in etcd."""
     step_request: StepRequest | None = None
     step_result: StepResult | None = None
-    """The result of a floating one-off step. This field and `step_request` are as in `core.hosts.floating_step`."""
+    """The result of a floating one-off step that ran on this host.
+
+    This field and `step_request` are as in `core.hosts.floating_step`.
+    """
 
 
 def build_command_events(message: CommandMembers) -> tuple[Event, ...]:
-    """Return the events that carry out a command."""
+    """Convert an operator's command for members to events for the agent's state machine."""
     names, by = message.members, f"by {message.by or 'hand'}"
     match message.command:
         case MemberCommand.START:

@@ -11,7 +11,7 @@ from quaestor_actors.core.spec import ApiSpec
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartApi:
-    """From the root: listen, and answer clients."""
+    """The root's first message to the HTTP API actor, which tells it to start serving."""
 
     identity: ActorIdentity
     spec: ApiSpec
@@ -19,4 +19,4 @@ class StartApi:
     """The cluster's runtime directory."""
     log_directory: Path
     hosts: tuple[str, ...]
-    """The names of the cluster's hosts; one empty name on one machine."""
+    """The names of the cluster's hosts, or a single empty name if the cluster has only one host."""

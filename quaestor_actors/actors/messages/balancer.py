@@ -14,19 +14,22 @@ from quaestor_actors.core.spec import BalancerSpec
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartBalancer:
-    """From the root: listen, and answer NOT_SERVING until the registry has sent its locations."""
+    """The root's first message to a balancer, which tells it to start listening.
+
+    The balancer answers NOT_SERVING until the registry has sent its locations.
+    """
 
     identity: ActorIdentity
     spec: BalancerSpec
     number: int
-    """The number of this frontend among the `spec.frontends` that share the port, from 1."""
+    """The number of this balancer process among those that share the port, from 1 to `spec.frontends`."""
     directory: Path
-    """The directory in which the frontends find each other."""
+    """The directory in which the balancer processes that share a port find each other."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BalancerChanged:
-    """To the root: the balancer's address, updates about its locations, and rejections."""
+    """A balancer's report to the root of its address, changed locations and xDS rejections."""
 
     address: str
     locations: tuple[LocationView, ...] = ()
@@ -34,7 +37,7 @@ class BalancerChanged:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ListLoads:
-    """From the root: send an operator a LoadsReply about the locations at these addresses."""
+    """The root's request that a balancer send an operator the loads of the locations at some addresses."""
 
     request_id: str
     reply_to: ActorAddress
@@ -43,13 +46,16 @@ class ListLoads:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ListXdsClients:
-    """From the root, and from one frontend to the next: add your xDS clients; the last one answers the operator."""
+    """A request for the list of xDS clients, which the balancer processes extend and pass on in turn.
+
+    The root sends it to the first one, and the last one answers the operator.
+    """
 
     request_id: str
     reply_to: ActorAddress
     about: tuple[str, ...]
     """The services or addresses whose clients are wanted, as in `XdsClientsRequest`."""
     remaining_frontends: tuple[ActorAddress, ...]
-    """The frontends that have not added their clients yet."""
+    """The addresses of the balancer processes that have not added their clients yet."""
     clients: tuple[XdsClientView, ...] = ()
     left_out: int = 0

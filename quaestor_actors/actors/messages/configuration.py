@@ -1,4 +1,4 @@
-"""The request with which an operator on any host changes the configuration of another one, and the reply."""
+"""The messages with which an operator on one host changes the configuration of another host."""
 
 from __future__ import annotations
 
@@ -16,43 +16,55 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigurationRequest(WireMessage):
-    """From an operator to the root of any host: make the launcher there change its configuration."""
+    """An operator's request to the root of any host to change that host's configuration.
+
+    The launcher of that host makes the change.
+    """
 
     request_id: str
     by: str = ""
     """The operator's name, with the host on which the command runs."""
     goes_back: bool = False
-    """Whether to use the last good configuration before the current one instead of the files."""
+    """Whether to roll back to the previous good configuration instead of applying the files."""
     entry: int = 0
-    """The history entry to use; 0: none. Only for the operator's own host: older versions would ignore it."""
+    """The number of the configuration history entry to apply, or 0 for none.
+
+    It is only for the operator's own host, because older versions would ignore it.
+    """
     canary: str = ""
-    """How many members of each agent change, as an operator types it; empty: all. Only for the operator's host."""
+    """The number of members per agent that get the change, as the operator typed it, or empty for all.
+
+    It is only for the operator's own host.
+    """
     files: tuple[tuple[str, bytes], ...] = field(default=(), repr=False)
-    """The configuration files to write into that host's directory, by name. Other files there stay unchanged."""
+    """The names and contents of the configuration files to write on the receiving host.
+
+    Other files in its directory stay unchanged.
+    """
     only_plans: bool = False
-    """Whether to return only the plan, and change nothing."""
+    """Whether this is a dry run, which returns the plan and changes nothing."""
     digest: str = ""
-    """The digest of the plan that the operator has confirmed; empty: any plan will do."""
+    """The digest of the plan that the operator has confirmed, or empty to accept any plan."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigurationReply(WireMessage):
-    """The answer to one ConfigurationRequest."""
+    """A host's reply to a request to change its configuration, with the plan or the reason for a refusal."""
 
     request_id: str
     refusal: str = ""
-    """The readable reason why nothing was changed; empty: the change has begun, or is possible."""
+    """The reason why the host refused the change, or empty if the change has begun or is possible."""
     plan: ChangePlan | None = None
     """The changes that the host would make, if the request was for a plan."""
     number: int = 0
-    """The number of the configuration in the history of that host; 0: the request was for a plan."""
+    """The number of the new configuration in the host's history, or 0 if only a plan was requested."""
     is_outdated: bool = False
     """Whether the request was refused because the plan is no longer the confirmed one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigurationWanted:
-    """To the launcher: a configuration request, and the address that waits for the reply."""
+    """An operator's configuration request that the root forwards to the launcher, with the reply address."""
 
     request: ConfigurationRequest
     reply_to: ActorAddress
@@ -60,7 +72,7 @@ class ConfigurationWanted:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigurationAnswered:
-    """From the launcher: send this reply."""
+    """The launcher's reply to a configuration request, which the root forwards to the operator."""
 
     reply: ConfigurationReply
     reply_to: ActorAddress

@@ -16,27 +16,27 @@ from quaestor_actors.core.spec import Floating, StoreSpec
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartCoordinator:
-    """From the root: agree with the other hosts on which host runs which member."""
+    """The root's first message to the coordinator, which tells it to start placing floating members."""
 
     identity: ActorIdentity
     host: str
     hosts: tuple[str, ...]
     floating_agents: tuple[Floating, ...]
     store: StoreSpec
-    """The store that all hosts share."""
+    """The connection settings of the etcd that all hosts share."""
     directory: Path
-    """The directory of the term file."""
+    """The directory of the file in which the coordinator saves its lease and fencing tokens."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigureCoordinator:
-    """From the root: these agents float from now on."""
+    """The root's message that gives the coordinator a new list of floating agents."""
 
     floating_agents: tuple[Floating, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CoordinationReported:
-    """To the root: the coordinator's state, for status output."""
+    """The coordinator's report of its state to the root, for status output."""
 
     view: CoordinationView

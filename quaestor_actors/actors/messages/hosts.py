@@ -1,4 +1,4 @@
-"""Requests to all hosts of a cluster at once, the replies, and the updates about hosts."""
+"""The messages for querying all hosts of a cluster at once, and for reporting changes of hosts."""
 
 from __future__ import annotations
 
@@ -19,12 +19,15 @@ if TYPE_CHECKING:
 EVERY_HOST = "*"
 
 HOST_TIMEOUT_S = 1.0
-"""The time in which other hosts must answer. A command waits three seconds for the root of its own host."""
+"""The seconds within which other hosts must answer a request.
+
+A command waits three seconds for the root of its own host.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartHosts:
-    """From the root to the hosts actor: find the other hosts, and send them requests."""
+    """The root's first message to the hosts actor, which lists the hosts of the cluster."""
 
     identity: ActorIdentity
     hosts: tuple[HostSpec, ...]
@@ -37,34 +40,39 @@ class StartHosts:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostsRequest(WireMessage):
-    """From an operator to the root of any host: send each of these hosts a request, this host included."""
+    """An operator's request that a root send a request to each of several hosts, including its own."""
 
     request_id: str
     asks: tuple[tuple[str, Any], ...]
-    """Pairs of a host and the request for its root. `EVERY_HOST` stands for all hosts that are not named."""
+    """The requests to send, as pairs of a host name and the request for that host's root.
+
+    `EVERY_HOST` stands for all hosts that are not named.
+    """
     patience_s: float = HOST_TIMEOUT_S
-    """The time in which the hosts must answer."""
+    """The seconds within which the hosts must answer."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostsReply(WireMessage):
-    """The answer to one HostsRequest: all replies that came in time, and the states of the hosts."""
+    """The reply to a multi-host request, with the answers that came in time and each host's state."""
 
     request_id: str
     own: str = ""
     """The name of the host that sends this reply."""
     hosts: tuple[HostView, ...] = ()
-    """All hosts of the cluster, in configuration order. Empty while the hosts actor is being replaced: ask again.
+    """The views of all hosts of the cluster, in configuration order.
+
+    It is empty while the hosts actor is being replaced; ask again in that case.
 
     Hosts that got no request are listed, too, but their state means nothing.
     """
     answers: tuple[tuple[str, Any], ...] = ()
-    """Pairs of a host and its answer. Hosts that did not answer are missing."""
+    """The answers that came in time, as pairs of a host name and that host's answer."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ForwardedRequest:
-    """From the root to the hosts actor, or to the observer: a request that the root has got."""
+    """A request that the root forwards to the hosts actor or the observer, with the address for the reply."""
 
     request: Any
     reply_to: ActorAddress
@@ -72,6 +80,6 @@ class ForwardedRequest:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostsChanged:
-    """From the hosts actor to the root: these hosts have joined, or are lost."""
+    """The hosts actor's report to the root of hosts that have joined or were lost."""
 
     hosts: tuple[HostView, ...]

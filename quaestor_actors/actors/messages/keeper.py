@@ -10,24 +10,24 @@ from quaestor_actors.core.spec import AgentSpec, StoreSpec
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartKeeper:
-    """From the root: manage the etcd of this agent."""
+    """The root's first message to the keeper, which tells it to manage this host's etcd."""
 
     identity: ActorIdentity
     agent: AgentSpec
     store: StoreSpec
-    """The specification of the store. Its first endpoint is this host's."""
+    """The connection settings of the cluster's etcd, with this host's endpoint first."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EtcdWaitReported:
-    """To the root: why etcd does not serve."""
+    """The keeper's report to the root of why this host's etcd does not serve."""
 
     reason: str
-    """The reason why etcd does not serve; empty if it serves, or the reason is unknown."""
+    """The reason why etcd does not serve, or empty if it serves or the reason is unknown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RestartEtcd:
-    """To the root: etcd has to start again, if it runs."""
+    """The keeper's request that the root restart this host's etcd if it is running."""
 
     reason: str

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartRoot:
-    """From the launcher: run this cluster, and report its changes."""
+    """The launcher's first message to the root actor, with the specification of the cluster to run."""
 
     identity: ActorIdentity
     spec: ClusterSpec
@@ -34,16 +34,22 @@ class StartRoot:
     state_directory: Path
     log_directory: Path
     removed_agents: tuple[AgentSpec, ...] = ()
-    """The agents that are no longer configured. The last tree may not have ended all of their members."""
+    """The agents that are no longer configured, but whose members may still be running.
+
+    The previous tree may not have ended all of them.
+    """
     change: ConfigurationChange | None = None
-    """The change that brings the specification; None: members take it on without a trial."""
+    """The configuration change that introduces the specification, or None if it applies without a trial."""
     configuration: ConfigurationView | None = None
     """The view of the last configuration, for status output; see `ShowConfiguration`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TreeChanged:
-    """To the launcher, and to those who have sent `FollowTree`: the parts of the tree that have changed."""
+    """The root's report of the members, agents and actors that have changed, for the launcher and others.
+
+    The others are the actors that have sent `FollowTree`.
+    """
 
     members: tuple[MemberView, ...] = ()
     removed_members: tuple[str, ...] = ()
@@ -51,56 +57,62 @@ class TreeChanged:
     actors: tuple[ActorView, ...] = ()
     locations: tuple[LocationView, ...] = ()
     registry: RegistryView | None = None
-    """The new view of the registry; None: unchanged."""
+    """The new view of the registry, or None if it is unchanged."""
     announcements: tuple[str, ...] = ()
-    """Sentences about the cluster as a whole."""
+    """Human-readable messages about the cluster as a whole."""
     hosts: tuple[HostView, ...] = ()
     configuration: ConfigurationView | None = None
-    """The new view of the configuration; None: unchanged."""
+    """The new view of the configuration, or None if it is unchanged."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterEnding:
-    """To the launcher and the followers: the cluster stops, by itself or on request. `Stopped` follows."""
+    """The root's notice that the cluster has begun to stop, by itself or on request.
+
+    The launcher and the subscribers to the tree get it. `ActorStopped` follows.
+    """
 
     reason: str
     has_failed: bool
     with_members: bool = False
     """Whether every member stops with the cluster, whatever `clusterShutdownAction` says."""
     force: bool = False
-    """Whether members get no time to end by themselves."""
+    """Whether members are killed at once, without time to shut down."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReloadSpec:
-    """From the launcher: run this specification from now on."""
+    """The launcher's message that gives the root a new cluster specification to run."""
 
     spec: ClusterSpec
     change: ConfigurationChange | None = None
-    """The change that brings the specification; None: members adopt it without a trial."""
+    """The configuration change that introduces the specification, or None if it applies without a trial."""
     plan: ChangePlan | None = None
-    """The plan that the launcher has made; None: everything happens at once."""
+    """The launcher's plan for the steps of the change, or None to apply everything at once."""
     is_same_spec: bool = False
-    """Whether the root has the specification already, so that its change is promoted, paused or committed."""
+    """Whether the root already runs this specification, and only the state of its change is new.
+
+    The change is then promoted, paused or committed.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ShowConfiguration:
-    """From the launcher: show this view of the configuration in status output."""
+    """The launcher's message that gives the root the configuration state to show in status output."""
 
     view: ConfigurationView
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeJudged:
-    """To the launcher: the trial of a configuration has ended."""
+    """The root's report to the launcher of the verdict of a configuration's trial."""
 
     verdict: ChangeVerdict
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SpecReloaded:
-    """To the launcher: the changes of the new specification."""
+    """The root's report to the launcher of what a newly loaded specification changes."""
 
     plan: ChangePlan
 
@@ -109,18 +121,18 @@ class ConfigurationAction(StrEnum):
     """The action that an operator requests on the configuration."""
 
     APPLY = "apply"
-    """Read the files again."""
+    """The action that reads the configuration files again and applies them."""
     ROLL_BACK = "roll_back"
-    """Use a configuration of the history."""
+    """The action that returns to an earlier configuration from the history."""
     PROMOTE = "promote"
-    """Give all members the configuration on trial."""
+    """The action that gives all members the configuration that is on trial."""
     ABORT = "abort"
-    """Put the last good configuration in force again."""
+    """The action that puts the last good configuration in force again."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReloadRequested:
-    """To the launcher: change the configuration, as an operator has asked for it."""
+    """An operator's request to change the configuration, as the root forwards it to the launcher."""
 
     step: ConfigurationAction = ConfigurationAction.APPLY
     by: str = ""
@@ -132,17 +144,17 @@ class ReloadRequested:
 
 @dataclass(frozen=True, slots=True)
 class Ping:
-    """From the launcher: answer with Pong."""
+    """The launcher's liveness check of the root, which answers with `Pong`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Pong:
-    """To the launcher: the root is alive, and handles messages."""
+    """The root's answer to the launcher's `Ping`, which shows that it still handles messages."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentScaled:
-    """To the launcher: an operator has scaled an agent."""
+    """The root's notice to the launcher that an operator has changed an agent's number of members."""
 
     before: ClusterSpec
     after: ClusterSpec
@@ -150,6 +162,9 @@ class AgentScaled:
     agent: str
     count: int
     reloads_received: int
-    """The number of `ReloadSpec` messages that the root had received. A later one undoes this scaling."""
+    """The number of `ReloadSpec` messages that the root had received when it scaled the agent.
+
+    A later one undoes this scaling.
+    """
     by: str = ""
     """The name of the client that has scaled the agent, as in `CommandRequest`."""

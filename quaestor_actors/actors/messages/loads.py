@@ -1,4 +1,4 @@
-"""The request for the loads and errors of members, and the merge of the answers of several balancers.
+"""The messages for querying members' loads and error rates, and the merging of balancers' answers.
 
 It has its own module so that `quaestor status` starts faster.
 """
@@ -14,25 +14,34 @@ from quaestor_actors.core.wire_message import WireMessage
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LoadsRequest(WireMessage):
-    """From any program with the cookie: return how busy the members of this host are, and how many calls they fail."""
+    """A request for the loads and error rates of a host's members.
+
+    Any program with the cookie may send it.
+    """
 
     request_id: str
     addresses: tuple[str, ...] = ()
-    """The addresses that another host asks this host's balancer about, instead of its own. 0.2.0 ignores this."""
+    """The member addresses to report on, or empty for the members of the receiving host.
+
+    Another host uses it to ask this host's balancer about its own members. 0.2.0 ignores it.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LoadsReply(WireMessage):
-    """The answer to one LoadsRequest."""
+    """The loads and error rates of the requested members' locations, in reply to a `LoadsRequest`."""
 
     request_id: str
     loads: tuple[LoadView, ...]
     is_complete: bool = True
-    """Whether all balancers have answered. False if one does not run at the moment, or is silent."""
+    """Whether all balancers have answered.
+
+    It is False if one does not run at the moment, or is silent.
+    """
 
 
 def merge_loads(addresses: Iterable[str], answers: Mapping[str, Sequence[LoadView]]) -> tuple[LoadView, ...]:
-    """Return one view of each location at these addresses.
+    """Merge the load reports of several hosts' balancers into one view for each requested location.
 
     Args:
         addresses: the addresses of the members of one host.

@@ -12,11 +12,14 @@ from quaestor_actors.core.spec import MetricsSpec
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartMetrics:
-    """From the root: listen, and ask the root for the state of the cluster at each request."""
+    """The root's first message to the metrics actor, which tells it to start serving metrics.
+
+    The actor asks the root for the state of the cluster at each request.
+    """
 
     identity: ActorIdentity
     spec: MetricsSpec
     directory: Path
-    """The directory in which other processes keep their counters."""
+    """The directory of the files in which other processes keep their metric counters."""
     certificates: tuple[CertificateFiles, ...]
     """The files of the certificates that the cluster presents."""

@@ -1,4 +1,4 @@
-"""The first message of the notifier."""
+"""The message that starts the notifier, the actor that sends alerts."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from quaestor_actors.core.spec import ReceiverSpec
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartNotifier:
-    """From the root: tell the receivers of incidents."""
+    """The root's first message to the notifier, with the receivers that get alerts about incidents."""
 
     identity: ActorIdentity
     receivers: tuple[ReceiverSpec, ...]
     certificates: tuple[CertificateFiles, ...]
     host: str
-    """The name of this host; empty if the cluster has only one."""
+    """The name of this host, or empty if the cluster has only one host."""
     directory: Path
     """The cluster's runtime directory."""
     log_directory: Path

@@ -1,4 +1,7 @@
-"""Requests for the observer of a host, and its replies. The root passes them on to the actor of the API."""
+"""The messages for querying a host's observer, which measures the host and its members.
+
+The root passes the requests on to the actor of the API.
+"""
 
 from __future__ import annotations
 
@@ -13,69 +16,81 @@ class HostMeasurement(WireMessage):
     """The resource usage of one host and of its members, at one moment."""
 
     at: float
-    """The time of the measurement, in monotonic seconds of that host."""
+    """The time of the measurement, in seconds on the measured host's monotonic clock."""
     members: tuple[tuple[str, float | None, int], ...]
-    """Each member's name, per cent of one CPU, and resident bytes. Plain tuples travel without field names."""
+    """The name, CPU usage in per cent of one CPU, and resident bytes of each member.
+
+    Plain tuples travel without field names.
+    """
     loads: tuple[LoadView, ...]
     cpu_percent: float | None
-    """The usage of all CPUs of the machine, in per cent; None: this is the first measurement."""
+    """The usage of all CPUs of the machine in per cent, or None for the first measurement."""
     memory_percent: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeaderView(WireMessage):
-    """A group of services, and its leader."""
+    """The members and the current leader of one peer group, for display."""
 
     group: str
     members: tuple[str, ...]
     leader: str
-    """The name of the leader; empty if the group has none."""
+    """The name of the group's leader, or empty if the group has none."""
     pid: int | None
     """The pid of the leader, if it runs on this host."""
     since: float | None
     """When the leader's term began, in seconds since the epoch."""
     why: str
-    """The reason of the last change of leader, or the reason why it has none; empty: it holds no elections."""
+    """The reason for the last change of leader, or why the group has no leader.
+
+    It is empty if the group holds no elections.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostFacts(WireMessage):
-    """The facts about a host that its tree does not know."""
+    """A host's warnings and peer groups, which are not part of its supervision tree."""
 
     warnings: tuple[str, ...] = ()
-    """Readable warnings: a full disk, a killed launcher, a configuration that cannot be used."""
+    """The warnings about the host, such as a full disk, a killed launcher or an unusable configuration."""
     groups: tuple[LeaderView, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ObservationRequest(WireMessage):
-    """To a root: answer as soon as there is an update after an earlier reply. A new measurement counts, too."""
+    """A long-poll request to a host's root for the changes since an earlier reply.
+
+    The answer comes as soon as there is an update. A new measurement counts as one.
+    """
 
     request_id: str
     observer: str = ""
     number: int = 0
-    """The change number of the last reply. Without it and `observer`, the answer comes at once, and is complete."""
+    """The change number of the last reply that the requester has received.
+
+    Without it and `observer`, the answer comes at once, and is complete.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ObservationReply(WireMessage):
-    """The answer to one ObservationRequest. It has only the parts that have changed."""
+    """The parts of a host's state and measurements that have changed since the requester's last reply."""
 
     request_id: str
     observer: str = ""
-    """An id that differs for each observing process; empty: this host has no observer."""
+    """The unique id of the observer process that replies, or empty if this host has no observer."""
     number: int = 0
     tree: TreeView | None = None
-    """The whole tree, with user actors as its only actors."""
+    """The host's whole supervision tree, with all actors except user actors left out."""
     members: tuple[MemberView, ...] = ()
-    """The members that have changed in the tree of an earlier reply."""
+    """The members that have changed since the tree of an earlier reply."""
     measurement: HostMeasurement | None = None
     surroundings: HostFacts | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UsageRequest(WireMessage):
-    """To a root: return a member's usage of the last hour."""
+    """A request to a root for a member's CPU, memory and load samples of the last hour."""
 
     request_id: str
     member: str
@@ -83,10 +98,10 @@ class UsageRequest(WireMessage):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UsageReply(WireMessage):
-    """The answer to one UsageRequest."""
+    """A member's CPU, memory and load samples of the last hour, in reply to a `UsageRequest`."""
 
     request_id: str
     samples: tuple[tuple[float, float | None, int | None, float | None], ...] = ()
-    """Tuples of age in seconds, per cent of one CPU, resident bytes, and load; the oldest first."""
+    """The samples as tuples of age in seconds, per cent of one CPU, resident bytes and load, oldest first."""
     refusal: str = ""
     """The readable reason why there are no samples."""

@@ -1,6 +1,6 @@
-"""Messages by which a supervisor learns whether all balancers offer its new processes, and how their calls end.
+"""Messages by which a supervisor learns whether balancers offer its new processes, and their errors.
 
-Nobody stores a question. A supervisor asks until no one objects, so any actor may die in between.
+Nobody stores a request. A supervisor asks until no one objects, so any actor may die in between.
 """
 
 from __future__ import annotations
@@ -14,7 +14,10 @@ from quaestor_actors.core.wire_message import WireMessage
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OffersWanted:
-    """From an agent's supervisor to the root: ask the balancers of all hosts, and the registry."""
+    """A supervisor's request that the root check whether all balancers offer its new processes.
+
+    The root asks the balancers of all hosts, and the registry.
+    """
 
     agent: str
     """The name of the supervisor."""
@@ -22,12 +25,17 @@ class OffersWanted:
     questions: tuple[OfferQuestion, ...]
     watched_places: tuple[ServiceAddress, ...] = ()
     is_new: bool = False
-    """Whether the change adds the agent, so that the members that it removes are the old version."""
+    """Whether the configuration change adds this agent.
+
+    The members that the change removes then count as the old version.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OffersRequest(WireMessage):
-    """A request for objections. A balancer or the registry answers; a root or the hosts actor passes it on.
+    """A request for the reasons why given locations are not offered to clients yet.
+
+    A balancer or the registry answers it; a root or the hosts actor passes it on.
 
     A root asks its balancers, and the hosts actor asks the other hosts.
     """
@@ -35,26 +43,26 @@ class OffersRequest(WireMessage):
     request_id: str
     questions: tuple[OfferQuestion, ...]
     watched: tuple[ServiceAddress, ...] = ()
-    """The places whose call counts are wanted."""
+    """The service addresses whose call counts are requested."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OffersReply(WireMessage):
-    """The answer to one OffersRequest or OffersWanted."""
+    """The reasons why the queried locations are not offered to clients yet, and the requested call counts."""
 
     request_id: str
     objections: tuple[str, ...]
-    """The objection to each question; an empty text if there is none."""
+    """The reason why each queried location is not offered yet, or an empty string if it is offered."""
     counted: tuple[CountedCalls, ...] = ()
-    """The call counts of each watched place, from one balancer of each host that has answered."""
+    """The call counts of each requested address, from one balancer of each host that has answered."""
 
     def label_counts_with_source(self, source: str) -> tuple[CountedCalls, ...]:
-        """Return the counted calls, with the sender's name put in front of their source."""
+        """Return the call counts with the sender's name prefixed to the source of each."""
         return tuple(replace(each, source=f"{source} {each.source}") for each in self.counted)
 
 
 def merge_objections(count: int, answers: Iterable[tuple[str, Iterable[str]]]) -> tuple[str, ...]:
-    """Return the first objection to each question.
+    """Merge several answers to an offers request, keeping the first objection for each queried location.
 
     Args:
         count: the number of questions.

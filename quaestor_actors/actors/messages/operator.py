@@ -1,4 +1,7 @@
-"""Requests of operators and programs to the root, and their replies. Other modules have further ones."""
+"""The requests that operators and programs send to the root actor, and their replies.
+
+Other modules have further ones.
+"""
 
 from __future__ import annotations
 
@@ -20,46 +23,55 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReloadRequest:
-    """From an operator: make the launcher change its configuration. This increases `TreeView.reloads`."""
+    """An operator's request to apply, roll back, promote or abort a configuration.
+
+    The launcher makes the change. This increases `TreeView.reloads`.
+    """
 
     request_id: str
     step: ConfigurationAction = ConfigurationAction.APPLY
     by: str = ""
     """The operator's name."""
     entry: int = 0
-    """The number in the history of the configuration to roll back to, to promote or to abort; 0: the one on trial."""
+    """The history number of the configuration to roll back to, promote or abort, or 0 for the one on trial."""
     canary: Canary | None = None
-    """The size of the canary; None: all members get the configuration."""
+    """The size of the canary, or None if all members get the configuration."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReloadReply:
-    """The answer to one ReloadRequest: the root has passed it on to the launcher."""
+    """The root's confirmation that it has passed a `ReloadRequest` on to the launcher."""
 
     request_id: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EndRequest:
-    """From an operator: stop the cluster on this host."""
+    """An operator's request to stop the cluster on this host."""
 
     request_id: str
     with_members: bool = False
     """Whether every member stops with the cluster, whatever `clusterShutdownAction` says."""
     force: bool = False
-    """Whether members get no time to end by themselves."""
+    """Whether members are killed at once, without time to shut down."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EndReply:
-    """The answer to one EndRequest: the cluster is stopping, or was already."""
+    """The root's confirmation that the cluster is stopping, in reply to an `EndRequest`.
+
+    It may have been stopping already.
+    """
 
     request_id: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlanRequest:
-    """From any program with the cookie: return the changes that this specification would make."""
+    """A request for the plan of what a cluster specification would change, without applying it.
+
+    Any program with the cookie may send it.
+    """
 
     request_id: str
     spec: ClusterSpec
@@ -67,7 +79,7 @@ class PlanRequest:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlanReply:
-    """The answer to one PlanRequest."""
+    """The plan of what a cluster specification would change, in reply to a `PlanRequest`."""
 
     request_id: str
     plan: ChangePlan
@@ -75,31 +87,37 @@ class PlanReply:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CommandRequest(WireMessage):
-    """From an operator: start, stop, restart or drain the members that the selectors name."""
+    """An operator's request to start, stop, restart or drain the members that the selectors name."""
 
     request_id: str
     command: MemberCommand
     selectors: tuple[str, ...]
     by: str = ""
-    """The name of the HTTP API's client that sent the command; empty: somebody at a command line."""
+    """The name of the HTTP API client that sent the command, or empty if it came from the command line."""
     records: tuple[tuple[str, str], ...] = ()
-    """Job agents, each with the record from a backup to restore before the command. 0.2.0 ignores the records."""
+    """The job histories from a backup to restore before the command, as pairs of agent name and history.
+
+    0.2.0 ignores them.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CommandReply(WireMessage):
-    """The answer to one CommandRequest."""
+    """The members that an operator's command applies to, and the selectors that matched no member."""
 
     request_id: str
     members: tuple[str, ...]
     """The members that the command applies to."""
     unknown: tuple[str, ...]
-    """The selectors that match no member. If there is one, the command was not carried out."""
+    """The selectors that match no member.
+
+    If there is one, the command was not carried out.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ScaleRequest(WireMessage):
-    """From an operator: run this number of members of an agent."""
+    """An operator's request to change an agent's number of members."""
 
     request_id: str
     agent: str
@@ -110,25 +128,28 @@ class ScaleRequest(WireMessage):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ScaleReply(WireMessage):
-    """The answer to one ScaleRequest."""
+    """The changes that scaling an agent causes, or the reason why it was refused."""
 
     request_id: str
     plan: ChangePlan
     """The changes that the scaling causes."""
     refused: Unscalable | None = None
-    """The reason why the agent cannot be scaled; None if it can."""
+    """The reason why the agent cannot be scaled, or None if it can."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegistryRequest:
-    """From any program with the cookie: list the registrations that balancers receive."""
+    """A request for the list of all service registrations that balancers receive.
+
+    Any program with the cookie may send it.
+    """
 
     request_id: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegistryReply:
-    """The answer to one RegistryRequest. The registry itself sends it."""
+    """The list of all service registrations, which the registry sends in reply to a `RegistryRequest`."""
 
     request_id: str
     registrations: tuple[RegistrationView, ...]
@@ -137,19 +158,25 @@ class RegistryReply:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class XdsClientsRequest(WireMessage):
-    """From any program with the cookie: list the clients of this host's xDS control plane."""
+    """A request for the list of the clients of this host's xDS control plane.
+
+    Any program with the cookie may send it.
+    """
 
     request_id: str
     about: tuple[str, ...] = ()
-    """The services, or addresses of services, whose clients are wanted; empty: all clients."""
+    """The service names or addresses whose clients are requested, or empty for all clients."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class XdsClientsReply(WireMessage):
-    """The answer to one XdsClientsRequest. A balancer itself sends it, if there is one."""
+    """The list of the clients of a host's xDS control plane, in reply to an `XdsClientsRequest`.
+
+    A balancer itself sends it, if there is one.
+    """
 
     request_id: str
     clients: tuple[XdsClientView, ...]
-    """The clients: first those with a rejection, then those that have connected most recently."""
+    """The xDS clients, with those that rejected a resource first, and then the most recently connected."""
     left_out: int = 0
     """The number of further clients, which did not fit into the message."""

@@ -24,7 +24,7 @@ class ProbePlan:
     timeout_s: float
     host_name: str
     service_names: tuple[str, ...]
-    """The services that must all serve; empty: the server as a whole must serve."""
+    """The gRPC services that must all report SERVING, or empty to check the server as a whole."""
     use_tls: bool = False
     tls: ClientTls = field(default_factory=ClientTls)
     """The client's TLS settings, which apply with `use_tls`."""
@@ -32,21 +32,24 @@ class ProbePlan:
     """The variables that are added to the environment of a command that is run as a probe."""
     working_directory: str | None = None
     links: tuple[tuple[str, str], ...] = ()
-    """The links as in `LaunchSpec`, so that a command that checks a member is of the same release."""
+    """The release symlinks, which make a health check command run from the same release as the member.
+
+    They are as in `LaunchSpec`.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartProber:
-    """From the root: begin, without any members to watch."""
+    """The root's first message to the prober, which starts without any members to watch."""
 
     identity: ActorIdentity
     directory: Path
-    """The directory in which the prober counts health checks."""
+    """The directory of the files in which the prober keeps its health check metrics."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProberAvailable:
-    """From the root to a supervisor: the prober is ready. Ask it to watch your members."""
+    """The root's notice to a supervisor that the prober is ready to watch its members."""
 
     prober: ActorAddress
     incarnation: int
@@ -54,19 +57,19 @@ class ProberAvailable:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WatchMember:
-    """From a supervisor: watch the health of this incarnation on this port."""
+    """A supervisor's request that the prober check the health of one member process on a port."""
 
     member_id: str
     incarnation: int
     port: int
     plan: ProbePlan
     process: ProcessId | None = None
-    """The only process whose answers count, if the port is shared; else None."""
+    """The process whose answers count if two processes share the port, or None otherwise."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WatchAgent:
-    """From a supervisor: watch these members of its agent, and no others. Report the health of each."""
+    """A supervisor's complete list of the members whose health the prober must check and report."""
 
     agent: str
     supervisor: str
@@ -76,7 +79,7 @@ class WatchAgent:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WatchIdleness:
-    """From a supervisor: report once when this incarnation has no request running."""
+    """A supervisor's request that the prober report once when a member process has no request running."""
 
     member_id: str
     incarnation: int
@@ -86,7 +89,7 @@ class WatchIdleness:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UnwatchMember:
-    """From a supervisor: stop watching the health and the idleness of this incarnation."""
+    """A supervisor's request that the prober stop watching a member process's health and idleness."""
 
     member_id: str
     incarnation: int
@@ -104,7 +107,7 @@ class MemberHealthChanged:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberIdle:
-    """A member has no request running, as far as the prober can see."""
+    """The prober's report that a member has no request running, as far as the prober can see."""
 
     member_id: str
     incarnation: int
@@ -113,7 +116,7 @@ class MemberIdle:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HealthUpdate:
-    """To a supervisor: every change since the last message, in order."""
+    """The prober's report to a supervisor of all health changes since the last report, in order."""
 
     prober_incarnation: int
     """The prober's incarnation."""
@@ -122,7 +125,7 @@ class HealthUpdate:
 
 
 def build_probe_plan(plan: AgentPlan) -> ProbePlan:
-    """Return how the prober checks the members of an agent."""
+    """Build the settings with which the prober checks the members of an agent."""
     return ProbePlan(
         probe=plan.spec.probe,
         interval_s=plan.rules.probe_interval_s,

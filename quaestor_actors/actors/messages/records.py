@@ -1,4 +1,4 @@
-"""Requests for a host's records: its events, and the output of its members."""
+"""The messages for requesting a host's events and the log output of its members."""
 
 from __future__ import annotations
 
@@ -15,24 +15,30 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EventsRequest(WireMessage):
-    """From any program with the cookie, to a root: return the newest events."""
+    """A request to a root for the newest events of its host.
+
+    Any program with the cookie may send it.
+    """
 
     request_id: str
     selectors: tuple[str, ...]
-    """The members, agents or actors of this host whose events are wanted; empty: all of them."""
+    """The members, agents or actors of this host whose events are requested, or empty for all."""
     since: float = 0.0
     """The time of the earliest event to return, in seconds since the epoch."""
     until: float | None = None
-    """The time of the latest event to return; None: no limit."""
+    """The time of the latest event to return, or None for no limit."""
     count: int | None = None
-    """The largest number of events; None: as many as fit."""
+    """The maximum number of events to return, or None for as many as fit into the reply."""
     asked_at: float | None = None
-    """The wall clock of the machine that asks, which the times in the answer follow; None: the host's own clock."""
+    """The requester's wall clock time, to which the times in the reply are adjusted.
+
+    If it is None, the host's own clock is used.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EventsReply(WireMessage):
-    """The answer to one EventsRequest."""
+    """The events of a host, in reply to an `EventsRequest`."""
 
     request_id: str
     events: tuple[Event, ...]
@@ -43,26 +49,32 @@ class EventsReply(WireMessage):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OutputRequest(WireMessage):
-    """From any program with the cookie, to a root: return the last output of members, or all since a position."""
+    """A request to a root for members' last log lines, or for all lines after a given position.
+
+    Any program with the cookie may send it.
+    """
 
     request_id: str
     selectors: tuple[str, ...]
     """The members or agents of this host whose output is wanted."""
     count: int | None = None
-    """The largest number of lines of each member; None: as many as fit."""
+    """The maximum number of lines for each member, or None for as many as fit into the reply."""
     positions: tuple[tuple[str, OutputPosition], ...] = ()
-    """Members with the positions after which their output starts."""
+    """The log position after which to continue reading, for each member that was read before."""
     since: float | None = None
-    """The time of the earliest line to return. Like all times here, it follows the clock of `asked_at`."""
+    """The time of the earliest line to return, by the requester's clock.
+
+    Like all times here, it follows the clock of `asked_at`.
+    """
     until: float | None = None
-    """The time of the latest line to return; None: no limit."""
+    """The time of the latest line to return, or None for no limit."""
     asked_at: float | None = None
-    """The wall clock of the machine that asks, as in `EventsRequest`."""
+    """The requester's wall clock time, to which the times in the reply are adjusted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberOutput(WireMessage):
-    """The output of one member."""
+    """The log lines of one member, and the position at which the next request can continue."""
 
     member: str
     path: str
@@ -71,12 +83,15 @@ class MemberOutput(WireMessage):
     is_cut: bool = False
     """Whether there are earlier matching lines that did not fit."""
     times: tuple[float | None, ...] = ()
-    """When each line was written, in seconds since the epoch by the clock of the machine that asks; None: not known."""
+    """The time at which each line was written, or None where it is not known.
+
+    The times are seconds since the epoch, by the requester's clock.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OutputReply(WireMessage):
-    """The answer to one OutputRequest."""
+    """The log lines of the selected members, in reply to an `OutputRequest`."""
 
     request_id: str
     outputs: tuple[MemberOutput, ...]

@@ -16,40 +16,52 @@ from quaestor_actors.core.location import ClientTls, Location, Registration
 from quaestor_actors.core.spec import HostSpec, StoreSpec
 
 STATIC_OWNER = "static"
-"""The owner of configured services that run outside of the cluster."""
+"""The owner name under which configured services that run outside of the cluster are registered."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartRegistry:
-    """From the root: begin, and wait for the registrations of all these owners before informing followers."""
+    """The root's first message to the registry, with the agents whose registrations it must wait for.
+
+    The registry informs its subscribers only when all of them have arrived.
+    """
 
     identity: ActorIdentity
     awaited_owners: frozenset[str]
     static_registrations: tuple[Registration, ...] = ()
-    """The services that run outside of the cluster. With a store, they count only until it has answered."""
+    """The registrations of the configured services that run outside of the cluster.
+
+    With a store, they count only until it has answered.
+    """
     stores: tuple[StoreSpec, ...] = ()
-    """The stores that other machines share. The registry uses the first that answers; if empty, its own memory."""
+    """The etcd stores through which registrations are shared with other machines.
+
+    The registry uses the first that answers, or its own memory if there are none.
+    """
     tls: Mapping[str, ClientTls] = field(default_factory=lambda: MappingProxyType({}))
     """TLS settings for services on other machines, by service name."""
     directory: Path
-    """The directory in which the lease is saved."""
+    """The directory in which the registry saves its etcd lease."""
     other_hosts: tuple[HostSpec, ...] = ()
     space_rules: SpaceRules = field(default_factory=SpaceRules)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AnnounceRegistrations:
-    """From an owner: these are all of its registrations."""
+    """An agent's complete list of registrations, which replaces what the registry has for that agent."""
 
     owner: str
     epoch: int
-    """The epoch from `RegistryAvailable`. The last message of a dead owner may follow the first of its successor."""
+    """The epoch from `RegistryAvailable`, which lets the registry ignore a dead supervisor's messages.
+
+    The last message of a dead owner may follow the first of its successor.
+    """
     registrations: tuple[Registration, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegisterLocations:
-    """From an owner: these locations serve now."""
+    """An agent's request that the registry add locations that have begun to serve."""
 
     owner: str
     epoch: int
@@ -58,7 +70,7 @@ class RegisterLocations:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeregisterLocations:
-    """From an owner: these locations no longer serve."""
+    """An agent's request that the registry remove locations that no longer serve."""
 
     owner: str
     epoch: int
@@ -67,14 +79,14 @@ class DeregisterLocations:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FollowRegistry:
-    """From the root: send this actor all registrations, and every change."""
+    """The root's request that the registry send an actor all registrations, and then every change."""
 
     follower: ActorAddress
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ListRegistrations:
-    """From the root: send an operator a RegistryReply."""
+    """The root's request that the registry send an operator the list of all registrations."""
 
     request_id: str
     reply_to: ActorAddress
@@ -82,18 +94,21 @@ class ListRegistrations:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegistryChanged:
-    """To a follower: registrations to add, replace or remove."""
+    """The registry's update to a subscriber, with the registrations to add, replace or remove."""
 
     is_snapshot: bool
-    """Whether `added` is complete, and replaces everything that the follower had."""
+    """Whether this update lists all registrations, and replaces everything that the subscriber had."""
     added: tuple[Registration, ...]
     removed: tuple[Location, ...] = ()
     has_more_parts: bool = False
-    """Whether more parts of the same change follow. The follower applies the change when it is complete."""
+    """Whether more messages of the same change follow.
+
+    The subscriber applies the change when it is complete.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegistryReported:
-    """To the root: the state of the connection between the registry and its store."""
+    """The registry's report to the root on the state of its connection to etcd."""
 
     view: RegistryView

@@ -1,4 +1,7 @@
-"""The request for the state of the tree. It has its own module so that a command that needs only this starts faster."""
+"""The messages for requesting the state of the supervision tree.
+
+They have their own module so that a command that needs only them starts faster.
+"""
 
 from __future__ import annotations
 
@@ -14,14 +17,17 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StatusRequest(WireMessage):
-    """From any program with the cookie: return the state of the tree."""
+    """A request for the state of a host's supervision tree.
+
+    Any program with the cookie may send it.
+    """
 
     request_id: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StatusReply(WireMessage):
-    """The answer to one StatusRequest."""
+    """The state of a host's supervision tree, in reply to a `StatusRequest`."""
 
     request_id: str
     tree: TreeView
@@ -29,7 +35,10 @@ class StatusReply(WireMessage):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FollowTree:
-    """From a child to the root: answer with a `StatusReply`, and then send each `Changed` and `ClusterEnding`."""
+    """A child actor's request that the root send it the tree's state, and then every change.
+
+    The root answers with a `StatusReply`, and then sends each `TreeChanged` and `ClusterEnding`.
+    """
 
     name: str
-    """The name of the child that wants to follow the tree."""
+    """The name of the child actor that subscribes to the tree's changes."""

@@ -10,7 +10,7 @@ from thespian.actors import ActorAddress
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ActorIdentity:
-    """The identity of an actor. It is part of the first message that the actor gets."""
+    """The cluster, name, incarnation and log level of an actor, which it gets in its first message."""
 
     cluster: str
     name: str
@@ -20,7 +20,7 @@ class ActorIdentity:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ActorReady:
-    """To the parent: this actor works."""
+    """An actor's notice to its parent that it has started and handles messages."""
 
     identity: ActorIdentity
     pid: int
@@ -28,19 +28,19 @@ class ActorReady:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PortReported:
-    """To the parent: whether this actor can listen on its port."""
+    """An actor's report to its parent of whether it can listen on its port."""
 
     name: str
     """The name of the actor."""
     address: str
     """The URL at which the actor answers."""
     error: str
-    """The reason why the actor cannot listen; empty if it can."""
+    """The reason why the actor cannot listen, or empty if it can."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ActorCrashed:
-    """To the parent: an unexpected exception ends this actor."""
+    """An actor's report to its parent that an unexpected exception is ending it."""
 
     identity: ActorIdentity
     reason: str
@@ -49,35 +49,38 @@ class ActorCrashed:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StopActor:
-    """From the parent: stop everything that you supervise, then answer with `ActorStopped`."""
+    """A parent's request that an actor stop everything it supervises, and answer with `ActorStopped`."""
 
     force: bool = False
     is_leaving: bool = False
-    """Whether the actor will not be started again. It then also ends processes that would outlive the cluster."""
+    """Whether the actor will not be started again.
+
+    It then also ends processes that would outlive the cluster.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ActorStopped:
-    """To the parent: everything that this actor supervised has stopped; its own process ends now."""
+    """An actor's notice to its parent that everything it supervised has stopped, and that it now exits."""
 
     identity: ActorIdentity
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SetLogLevel:
-    """From the parent: log at this level, and pass it on to your children."""
+    """A parent's request that an actor and its children switch to a new log level."""
 
     level: str
 
 
 @dataclass(frozen=True, slots=True)
 class LivenessCheck:
-    """From the parent: answer with `LivenessReply` to show that you still handle messages."""
+    """A parent's check that an actor still handles messages, which it answers with `LivenessReply`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LivenessReply:
-    """To the parent: this actor handles its messages."""
+    """An actor's answer to its parent's `LivenessCheck`, which shows that it still handles messages."""
 
     identity: ActorIdentity
 
@@ -94,7 +97,7 @@ class MessageBatch:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CarriedAddress:
-    """The address of an actor that a carrier runs."""
+    """The address of an actor that runs inside a carrier, the process that hosts many actors."""
 
     process: ActorAddress
     """The carrier's address."""
@@ -103,14 +106,14 @@ class CarriedAddress:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartCarrier:
-    """From the parent: begin, without any actors."""
+    """The parent's first message to a carrier, which starts without any actors."""
 
     identity: ActorIdentity
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CreateCarriedActor:
-    """From the parent: create an actor in your process, and give it its first message."""
+    """The parent's request that a carrier create an actor, and deliver the actor's first message."""
 
     identity: ActorIdentity
     actor_class: type[Any]
@@ -119,7 +122,10 @@ class CreateCarriedActor:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CarriedActorMessage:
-    """To a carrier: a message for one of its actors. It is dropped if that actor has ended."""
+    """An envelope in which a carrier receives a message for one of its actors.
+
+    It is dropped if that actor has ended.
+    """
 
     name: str
     message: Any
@@ -127,7 +133,7 @@ class CarriedActorMessage:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DiscardCarriedActor:
-    """From the parent: end an actor without its help."""
+    """The parent's request that a carrier end one of its actors at once, without a graceful stop."""
 
     name: str
     incarnation: int
@@ -135,6 +141,6 @@ class DiscardCarriedActor:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CarriedActorEnded:
-    """To the parent: a carried actor has ended."""
+    """A carrier's notice to its parent that one of its actors has ended."""
 
     identity: ActorIdentity

@@ -24,17 +24,20 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartUserActor:
-    """From the root: run this user actor."""
+    """The root's first message to the process of a user actor, with the actor's specification."""
 
     identity: ActorIdentity
     spec: ActorSpec
     name: str
-    """The name by which others find the actor: with its host, if there are several."""
+    """The name by which others find the actor, which includes its host in a multi-host cluster."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FindActor:
-    """From any program with the cookie, to a root: find this actor, on this host or another one."""
+    """A request to a root for the address of a user actor on any host.
+
+    Any program with the cookie may send it.
+    """
 
     request_id: str
     name: str
@@ -43,17 +46,17 @@ class FindActor:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FindActorOnOtherHosts:
-    """From a root to its hosts actor: find an actor that does not run on this host."""
+    """A root's request that its hosts actor look for a user actor on the other hosts."""
 
     request_id: str
     name: str
     host: str
-    """The host to ask; empty: all other hosts."""
+    """The host to ask, or empty to ask all other hosts."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FindActorOnThisHost(WireMessage):
-    """From another host, to a root: find this actor on this host only."""
+    """Another host's request that a root look for a user actor on its own host only."""
 
     request_id: str
     name: str
@@ -62,35 +65,35 @@ class FindActorOnThisHost(WireMessage):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FindActorReply(WireMessage):
-    """The answer to one `FindActor` or `FindActorOnThisHost`."""
+    """The address and availability of a user actor, in reply to `FindActor` or `FindActorOnThisHost`."""
 
     request_id: str
     name: str
     """The actor's name, with its host if there are several."""
     standing: ActorAvailability
     address: ActorAddress | None = None
-    """The actor's address; None if it is not running."""
+    """The actor's address, or None if it is not running."""
     incarnation: int = 0
     """The current incarnation of the actor."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ActorEnvelope(WireMessage):
-    """To a user actor: a message with its sender."""
+    """A pickled message for a user actor, with the names of its sender and recipient."""
 
     to: str
     payload: bytes = field(repr=False)
     sender: str = ""
-    """The name of the sending actor; empty: a program outside of the tree."""
+    """The name of the sending actor, or empty if the sender is a program outside of the tree."""
     request_id: str = ""
-    """The id of the request if a program waits for an answer; else empty."""
+    """The id of the request if a program waits for an answer, or empty otherwise."""
     is_told: bool = False
-    """Whether the program waits only for the confirmation that the actor has the message, not for an answer."""
+    """Whether the sender waits only for a confirmation of receipt, and not for an answer."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ActorAnswer(WireMessage):
-    """To a program that waits: the answer of the actor, or its confirmation."""
+    """A user actor's answer or confirmation of receipt, sent to the program that waits for it."""
 
     request_id: str
     payload: bytes = field(repr=False)
@@ -98,7 +101,7 @@ class ActorAnswer(WireMessage):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ActorMessageRefused(WireMessage):
-    """To a program that waits: the actor has failed to handle the message."""
+    """The notice to a waiting program that a user actor has failed to handle its message."""
 
     request_id: str
     reason: str
@@ -107,7 +110,7 @@ class ActorMessageRefused(WireMessage):
 
 
 def pack_message(message: Any) -> bytes:
-    """Return a message as bytes.
+    """Pickle a message for a user actor, and check its size.
 
     Raises:
         MessageError: the message cannot be pickled, or is too large.
@@ -122,7 +125,7 @@ def pack_message(message: Any) -> bytes:
 
 
 def unpack_message(payload: bytes) -> Any:
-    """Return the message from the bytes of a sealed frame.
+    """Unpickle a message for a user actor from the payload of an authenticated frame.
 
     Raises:
         MessageError: its class cannot be imported here, or differs.

@@ -1,4 +1,4 @@
-"""The state of the tree as plain data, from which commands and the launcher render their output.
+"""The state of the supervision tree as plain data, which commands and the launcher display.
 
 Times are seconds since the epoch, as other processes read them.
 """
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from quaestor_actors.core.tree.child_actors import ChildActor
 
 UNKNOWN = DisplayState.UNKNOWN.value
-"""The state of a member whose host or supervisor does not answer."""
+"""The state that is shown for a member whose host or supervisor does not answer."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,22 +33,22 @@ class JobView(WireMessage):
     """The schedule and the last runs of a job."""
 
     schedule: str | None
-    """The job's schedule; None: it runs only when an operator asks."""
+    """The job's schedule, or None if the job runs only when an operator asks."""
     time_zone: str
     next_at: float | None
-    """The next time of its schedule; None: there is none, or it is paused."""
+    """The time of the job's next scheduled run, or None if there is none or the job is paused."""
     paused: bool = False
     is_due: bool = False
-    """Whether a run waits for its start."""
+    """Whether a run of the job is due but has not started yet."""
     runs: tuple[JobRun, ...] = ()
-    """The last runs, the oldest first."""
+    """The job's most recent runs, oldest first."""
     verdict: JobRun | None = None
-    """The last run that has succeeded or failed, or was missed."""
+    """The job's last run that has a final outcome: succeeded, failed or missed."""
     succeeded_at: float | None = None
     totals: tuple[tuple[str, int], ...] = ()
-    """The number of all runs, by their outcome."""
+    """The total number of the job's runs for each outcome."""
     awaits_record: bool = False
-    """Whether the job's file does not answer, so that its runs are not known."""
+    """Whether the job's history file cannot be read yet, so that its runs are not known."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -65,42 +65,48 @@ class MemberView(WireMessage):
     restarts: int
     incarnation: int
     failures: int = 0
-    """The number of unexpected ends in a row. It determines the backoff."""
+    """The number of consecutive unexpected exits of the member, which determines the backoff."""
     failed_starts: int = 0
-    """The number of starts in a row after which the member never served. There is a limit to it."""
+    """The number of consecutive starts after which the member never served.
+
+    There is a limit to it.
+    """
     failed_checks: int = 0
     """The number of failed health checks in a row."""
     check: str = ""
     """The result of the last health check of the current process."""
     deadline: float | None = None
-    """The time at which the supervisor acts on the current state if nothing else happens; None: no deadline."""
+    """The time at which the member's current state times out, or None if it has no deadline.
+
+    The supervisor then acts on the state if nothing else has happened.
+    """
     recycle_at: float | None = None
     """The time at which the current process is old enough to be replaced."""
     due: str | None = None
     """The reason why the current process will be replaced as soon as it is idle."""
     drained: str | None = None
-    """Why the balancer does not offer the member; None: it is not drained."""
+    """The reason why the member is drained, or None if it is not."""
     awaits_idle: bool = False
-    """Whether the member is drained, and earlier requests may still be running."""
+    """Whether the member is drained but may still be handling earlier requests."""
     completed: bool = False
-    """Whether the member's last process ended normally and needs no restart: its work is done."""
+    """Whether the member's last process exited normally, and needs no restart because its work is done."""
     failed_at: float | None = None
-    """When a process of the member last ended unexpectedly, or could not be started; None: never, or not known."""
+    """The time of the member's last unexpected exit or failed start, or None if none is known."""
     last_failure: str = ""
-    """The reason of the failure at `failed_at`."""
+    """The reason for the member's last unexpected exit or failed start, which happened at `failed_at`."""
     failing_since: float | None = None
-    """The time of the first of the `failures` in a row; None: there is none, or not known."""
+    """The time of the first of the member's consecutive failures, or None if none is known."""
     beside: str = ""
-    """A description of the member's second process while one replaces the other; empty: it has none."""
+    """A description of the member's successor or previous process during a replacement, or else empty."""
     is_changed: bool = False
     """Whether the member runs with the configuration that is on trial."""
     job: JobView | None = None
-    """The view of the job; None for a service.
+    """The schedule and runs of the job, or None if the member belongs to a service.
 
     A job is `serving` while it runs, and else `stopped`. It is `completed` unless it is paused.
     """
     error_rate: float | None = None
-    """The failed part of the member's recent calls.
+    """The fraction of the member's recent calls that failed.
 
     This field, `ejected_at` and `ejection` are as in `LoadView`. No supervisor knows them: `add_error_rates` copies
     them from there.
@@ -110,7 +116,10 @@ class MemberView(WireMessage):
 
     @property
     def display_state(self) -> str:
-        """The state to display: a job does not serve, and it is not stopped between its runs."""
+        """The member's state as shown to users, which has its own values for jobs and ejected members.
+
+        A job does not serve, and it is not stopped between its runs.
+        """
         if self.job is None:
             return self.state if self.ejected_at is None else DisplayState.EJECTED.value
         if self.state == MemberState.STOPPED:
@@ -151,70 +160,82 @@ class AgentView(WireMessage):
     reason: str
     waits_for: tuple[str, ...]
     startup_retries: int | None = None
-    """How many starts of a member may fail in a row before the agent gives the member up."""
+    """The number of consecutive failed starts that a member may have before it is given up."""
     restart_limit: int | None = None
-    """The number of member restarts within `restart_period_s` above which the agent gives up; None: never."""
+    """The number of member restarts allowed within `restart_period_s`, or None for no limit.
+
+    Above it, the agent gives up.
+    """
     restart_period_s: float | None = None
     recent_restarts: tuple[float, ...] = ()
-    """The times of the recent restarts of members, if there is a limit."""
+    """The times of the members' recent restarts, if the agent has a restart limit."""
     to_replace: tuple[str, ...] = ()
-    """Members that a rolling restart or a changed configuration has still to replace."""
+    """The members that a rolling restart or a changed configuration still has to replace."""
     aborted: str = ""
-    """Why the last rolling restart was aborted."""
+    """The reason why the last rolling restart was aborted."""
     rolling_restarts: int = 0
-    """How many rolling restarts there have been."""
+    """The number of rolling restarts that the agent has had."""
     affected: int = 0
     """The number of members that the configuration on trial changes."""
     changed: int = 0
     """The number of affected members that already run with the configuration on trial."""
     settles_at: float | None = None
-    """When the first changed member will have served for long enough; None: it has, or does not serve yet."""
+    """The time at which the first changed member completes its settle time.
+
+    It is None if the member has completed it, or does not serve yet.
+    """
     is_one_off: bool = False
-    """Whether the agent is a one-off step: others wait until it has completed."""
+    """Whether the agent is a one-off step, which other agents wait for until it has completed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocationView:
-    """An update about a service: where the balancer offers it, or that an xDS client rejects its resources."""
+    """A balancer's report that a location has changed state, or that an xDS client rejected a resource."""
 
     service: str
     address: str
-    """The address of the location, or `client HOST:PORT` for a client."""
+    """The address of the location, or `client HOST:PORT` if the update is about an xDS client."""
     state: str
-    """The value of a `LocationEventState`."""
+    """What happened to the location, such as `offered` or `ejected`, as a `LocationEventState` value."""
     detail: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LoadView(WireMessage):
-    """How busy a location is, and how many calls it fails, according to the balancer."""
+    """The load and error rate of one location, as the balancer sees them."""
 
     service: str
     address: str
     standing: str
     """The status of the location: `pending`, `offered` or `withheld`."""
     load: float | None
-    """The load by which the balancer ranks it: 0 is idle, 1 is full; None: the balancer does not offer it."""
+    """The location's load from 0 (idle) to 1 (full), or None if the balancer does not offer it.
+
+    The balancer ranks locations by it.
+    """
     scope: str = ""
     reason: str = ""
     """The reason for the location's status."""
     requests: int | None = None
-    """The number of running requests in the location's last report; None: there is no report."""
+    """The number of running requests in the location's last load report, or None without a report."""
     capacity: int | None = None
     started_requests: int | None = None
-    """The number of requests since the server's start; None: it does not count them."""
+    """The number of requests since the server's start, or None if the server does not count them."""
     weight: float | None = None
-    """The location's part of the calls, compared with the others; None: the balancer does not offer it."""
+    """The location's relative weight in the distribution of calls, or None if it is not offered."""
     counts_failures: bool = False
-    """Whether the server itself reports its errors; otherwise its clients do."""
+    """Whether the server reports its failed calls itself, instead of its clients reporting them."""
     calls: tuple[tuple[str, int, int], ...] = ()
-    """For each balancer that has counted calls: its host or nothing, the ended calls, and the failed ones."""
+    """The location's call counts, as one tuple of host, ended calls and failed calls per balancer.
+
+    The host may be empty. Only balancers that have counted calls are listed.
+    """
     error_rate: float | None = None
-    """The failed part of the location's recent calls, from 0 to 1; None: not known."""
+    """The fraction of the location's recent calls that failed, from 0 to 1, or None if it is not known."""
     recent_calls: int = 0
     """The number of calls on which `error_rate` is based."""
     ejected_at: float | None = None
-    """The time since which the location gets fewer calls because of its errors; None: it is not ejected."""
+    """The time at which the location was ejected because of its errors, or None if it is not ejected."""
     ejection: str = ""
     """The reason why the location is ejected."""
 
@@ -226,30 +247,33 @@ class RejectionView(WireMessage):
     kind: str
     """The kind of the resource: `listener`, `cluster` or `endpoints`."""
     resource: str
-    """The name of the resource, which is that of the service; empty: the client has not said which one."""
+    """The name of the rejected resource, which is the service name, or empty if the client did not say."""
     reason: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class XdsClientView(WireMessage):
-    """A client of the xDS control plane. Its texts are printable, and cut where they are long."""
+    """A connected client of the xDS control plane, as operators see it.
+
+    Its texts are printable, and cut where they are long.
+    """
 
     address: str
     """The address from which the client has connected."""
     node_id: str
     cluster: str
-    """The client's own cluster name, from its bootstrap."""
+    """The cluster name that the client gives for itself in its xDS bootstrap."""
     user_agent: str
     user_agent_version: str
     connected_s: float
     services: tuple[str, ...]
-    """The services that the client follows; `*`: all."""
+    """The services that the client subscribes to, where `*` means all."""
     unserved: tuple[str, ...]
-    """The followed services that have no location that clients get."""
+    """The client's subscribed services for which no location is offered."""
     is_current: bool
     """Whether the client has accepted the newest version of every resource."""
     rejections: tuple[RejectionView, ...]
-    """The client's rejections that still apply."""
+    """The resources that the client has rejected and not accepted since."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -257,18 +281,18 @@ class RegistryView(WireMessage):
     """The status of the registry."""
 
     store: str
-    """The name of the store: `memory`, or `etcd at HOST:PORT`."""
+    """The name of the registry's store, either `memory` or `etcd at HOST:PORT`."""
     state: str
-    """The connection to the store: `connecting`, `fallback`, `following` or `degraded`."""
+    """The state of the connection to the store: `connecting`, `fallback`, `following` or `degraded`."""
     since: float
     reason: str
-    """Why the store cannot be used; empty if it can."""
+    """The reason why the registry cannot use its store, or empty if it can."""
     locations: int
-    """How many locations the registry sends to balancers."""
+    """The number of locations that the registry sends to balancers."""
     registered: int
-    """The number of these locations that serve in this cluster."""
+    """The number of the registry's locations that this cluster has registered."""
     size_bytes: int | None = None
-    """The database size of etcd's fullest server, as last seen; None: unknown.
+    """The last known database size of the fullest etcd server, or None if it is unknown.
 
     This field and the next three are those of `Space`.
     """
@@ -276,44 +300,47 @@ class RegistryView(WireMessage):
     quota_bytes: int | None = None
     has_alarm: bool = False
     space_warning: str = ""
-    """A warning that etcd is short of space, with its remedy; empty: there is enough space."""
+    """A warning that etcd is short of space, with the remedy, or empty if there is enough space."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlaceView(WireMessage):
-    """The host of a floating member."""
+    """The host to which a floating member is assigned, and the host that currently holds it."""
 
     member: str
     host: str
     """The host that should run the member."""
     claimed_by: str
-    """The host that may run the member now; empty while it moves from one host to another."""
+    """The host that may run the member now, or empty while it moves from one host to another."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CoordinationView(WireMessage):
-    """The coordinator and the floating members of hosts that share a store, as one of them knows them."""
+    """One host's view of which host is the coordinator, and of where the floating members run."""
 
     host: str
-    """The host that reports this."""
+    """The host that reports this view."""
     coordinator: str
-    """The host that coordinates; empty: none, or not known yet."""
+    """The host that is the coordinator, or empty if there is none or it is not known yet."""
     hosts: tuple[str, ...]
-    """The hosts that are present according to the store."""
+    """The hosts that are online according to etcd."""
     places: tuple[PlaceView, ...]
     since: float
-    """The time at which the store's error (`trouble`) began or ended."""
+    """The time at which etcd last became usable or unusable; see `trouble`."""
     trouble: str
-    """Why the store cannot be used; empty if it can. Floating members on this host end with the host's lease."""
+    """The reason why etcd cannot be used, or empty if it can.
+
+    Floating members on this host end with the host's lease.
+    """
     unlisted: tuple[str, ...] = ()
-    """The hosts, present or in this host's configuration, that the hosts' agreement does not list."""
+    """The hosts that are online or in this host's configuration, but missing from the agreement in etcd."""
     withheld: tuple[str, ...] = ()
-    """The floating members in this host's configuration that the agreement does not have."""
+    """The floating members that this host's configuration has, but the agreement in etcd does not."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegistrationView:
-    """One registered location."""
+    """One location in the registry, with its owner and lease, as operators see it."""
 
     scope: str
     service: str
@@ -321,38 +348,50 @@ class RegistrationView:
     port: int
     use_tls: bool
     owner: str
-    """Who registered it: `CLUSTER on HOST, pid PID`, an agent of this cluster, or why it is not known."""
+    """A description of who registered the location, such as `CLUSTER on HOST, pid PID`.
+
+    It may also name an agent of this cluster, or say why the owner is not known.
+    """
     lease_left_s: float | None
-    """The seconds until the lease ends; None: the registration has no lease, and stays until it is deleted."""
+    """The seconds until the registration's lease ends, or None if it has no lease.
+
+    A registration without a lease stays until it is deleted.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigurationView(WireMessage):
-    """The last configuration of a host, and how it has turned out."""
+    """The latest configuration change of a host, and its outcome."""
 
     number: int
     """The number of the configuration in the history."""
     result: str
-    """The result of the configuration, as in `core.changes.history`."""
+    """The outcome of the configuration, such as on trial or rolled back.
+
+    The values are those of `core.changes.history`.
+    """
     reason: str
     at: float
-    """The time at which the configuration arrived."""
+    """The time at which the host received the configuration."""
     by: str
     how: str
-    """A description of how the configuration arrived."""
+    """A description of what caused the configuration to be applied."""
     former: int | None
-    """The number of the last good configuration; None: there is none."""
+    """The history number of the last good configuration, or None if there is none."""
     canary: str = ""
-    """How many members of each changed agent get the configuration until an operator decides; empty: all."""
+    """The number of members per changed agent that get the canary configuration, or empty for all.
+
+    The others wait until an operator decides.
+    """
     differs: str = ""
-    """The readable reason why the files are not in force; empty: they are."""
+    """The reason why the configuration files are not in force, or empty if they are."""
     step: str = ""
-    """A description of the step of the change that is under way; empty: there is none."""
+    """A description of the current step of the configuration change, or empty if there is none."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TreeView(WireMessage):
-    """A whole cluster on one host."""
+    """The state of all actors, agents and members of a cluster on one host."""
 
     cluster: str
     actors: tuple[ActorView, ...]
@@ -360,34 +399,40 @@ class TreeView(WireMessage):
     members: tuple[MemberView, ...]
     balancer_address: str | None
     registry: RegistryView | None = None
-    """The status of the registry; None while it starts."""
+    """The status of the registry, or None while the registry starts."""
     reloads: int = 0
-    """How many configurations the root has received since its start."""
+    """The number of configurations that the root has received since its start."""
     configuration: str = ""
     """A digest of the configuration files in force. It should be the same on all hosts of a cluster."""
     scaled: tuple[str, ...] = ()
-    """Agents whose number of members differs from the configuration, as an operator has scaled them."""
+    """The agents that an operator has scaled to another number of members than the configuration has."""
     version: str = ""
-    """The version of quaestor; empty: not known."""
+    """The version of quaestor, or empty if it is not known."""
     coordination: CoordinationView | None = None
-    """The status of the coordination; None without a shared store, and while the coordinator starts."""
+    """The status of the coordinator and the floating members, or None if there is none.
+
+    It is None without a shared store, and while the coordinator starts.
+    """
     change: ConfigurationView | None = None
-    """The last configuration and its result; None: the cluster has no configuration files."""
+    """The latest configuration and its outcome, or None if the cluster has no configuration files."""
     xds_address: str | None = None
-    """The address at which the balancer serves xDS; None: it does not."""
+    """The address at which the balancer serves xDS, or None if it does not."""
     api_url: str | None = None
-    """The URL of the HTTP API; None: there is none."""
+    """The URL of the HTTP API, or None if there is none."""
     to_add: tuple[str, ...] = ()
-    """Members of the last configuration that are not there yet. Floating ones may run elsewhere, and are left out."""
+    """The members that the latest configuration has, but that do not exist yet.
+
+    Floating members may run elsewhere, and are left out.
+    """
     to_remove: tuple[str, ...] = ()
-    """Members that are still there, although the last configuration does not have them."""
+    """The members that still exist although the latest configuration does not have them."""
     floating: tuple[str, ...] = ()
-    """The floating members of the configuration in force, on whichever host; without one-off steps."""
+    """The floating members of the configuration in force on all hosts, without one-off steps."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostView(WireMessage):
-    """One of several hosts, as seen from the host that answers."""
+    """The status of one host of a multi-host cluster, as seen from the host that answers."""
 
     name: str
     address: str
@@ -397,9 +442,9 @@ class HostView(WireMessage):
     since: float
     reason: str
     tree: TreeView | None = None
-    """The last state that the host has sent; None: there is none, or it was not requested."""
+    """The last tree state that the host has sent, or None if there is none or it was not requested."""
     tree_at: float | None = None
-    """When the host sent `tree`."""
+    """The time at which the host last sent the state of its tree."""
     is_current: bool = False
     """Whether the host has answered the current request."""
 
@@ -450,7 +495,10 @@ def build_member_view(
 
 
 def mark_member_unknown(member: MemberView, silent_actor: str, *, since: float) -> MemberView:
-    """Return a member's last view with the state unknown, because `its supervisor` or `the prober` is silent."""
+    """Return a copy of a member's view in state unknown, because its supervisor or the prober is silent.
+
+    `silent_actor` is `its supervisor` or `the prober`.
+    """
     reason = f"{silent_actor} does not answer; was {member.display_state.replace('_', ' ')}"
     return replace(member, state=UNKNOWN, reason=reason, since=since, deadline=None, completed=False, beside="")
 
@@ -470,7 +518,10 @@ def _describe_second_process(member: SupervisedMember, successor: SupervisedMemb
 
 
 def map_loads_to_members(members: Iterable[MemberView], loads: Iterable[LoadView]) -> dict[str, float]:
-    """Return the loads of a host's members by name. A server with several services is as busy as its busiest one."""
+    """Return the load of each of a host's members, by member name.
+
+    A server with several services is as busy as its busiest one.
+    """
     highest: dict[str, float] = {}
     for each in loads:
         if each.load is not None:
@@ -480,7 +531,10 @@ def map_loads_to_members(members: Iterable[MemberView], loads: Iterable[LoadView
 
 
 def add_error_rates(members: Iterable[MemberView], loads: Iterable[LoadView]) -> tuple[MemberView, ...]:
-    """Return a host's members with their error rates. A server with several services has that of its worst one."""
+    """Return a host's member views with the balancers' error rates filled in.
+
+    A server with several services has the rate of its worst one.
+    """
     found: dict[str, list[LoadView]] = {}
     for each in loads:
         if each.error_rate is not None or each.ejected_at is not None:

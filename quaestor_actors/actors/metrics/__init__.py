@@ -1,1 +1,1 @@
-"""The metrics actor, which serves Prometheus."""
+"""The metrics actor, which serves the cluster's metrics to Prometheus."""

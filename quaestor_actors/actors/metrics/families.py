@@ -1,4 +1,4 @@
-"""The metrics of a cluster, as pure functions of the state of its tree and of the numbers that its actors count.
+"""Pure functions that build a cluster's Prometheus metrics from its state and its actors' counters.
 
 A series exists as long as its agent, member or actor is in the tree. Labels are names of agents, members and actors,
 and fixed words: never a pid, an address or a sentence.
@@ -55,7 +55,7 @@ CounterReader = Callable[[str], Sequence[float]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BuildInfo:
-    """The versions of quaestor and Python that run."""
+    """The running versions of quaestor and Python."""
 
     version: str
     python: str
@@ -63,7 +63,7 @@ class BuildInfo:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostMeasurements:
-    """Measurements of the machine, which the root does not have."""
+    """The loads, resource usage and other inputs of the metrics that are not in the root's tree view."""
 
     loads: Sequence[LoadView] = ()
     """The loads of this host's members."""

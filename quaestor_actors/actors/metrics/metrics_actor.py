@@ -1,4 +1,4 @@
-"""The metrics actor: answers Prometheus with the state of the cluster, what others count, and what it measures itself.
+"""The metrics actor, which serves the cluster's state, counters and resource usage to Prometheus.
 
 It has a process and a port of its own, so its clients cannot block other actors.
 """
@@ -38,19 +38,28 @@ if TYPE_CHECKING:
     from quaestor_actors.adapters.peers.group_metrics import GroupMetricsClient
 
 ANSWER_TIMEOUT_S = 3.0
-"""The time in which the root must return its state; usually it takes milliseconds."""
+"""The seconds within which the root must return the cluster's state for a metrics page.
+
+Usually it takes milliseconds.
+"""
 
 BALANCER_TIMEOUT_S = 1.0
-"""The time for which a metrics page waits for a hanging balancer. After that, the page has no loads."""
+"""The seconds for which a metrics page waits for the loads from a hanging balancer.
+
+After that, the page has no loads.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class MetricsRequested:
-    """A message from the server's thread: a client has requested the metrics."""
+    """The HTTP server thread's notice to the actor that a client has requested the metrics."""
 
 
 class MetricsActor(ProcessActor):
-    """The actor that runs `adapters.connections.metrics_server`."""
+    """The actor that serves the cluster's Prometheus metrics over HTTP.
+
+    The server is in `adapters.connections.metrics_server`.
+    """
 
     _start_message: StartMetrics
     _server: MetricsServer
@@ -62,11 +71,14 @@ class MetricsActor(ProcessActor):
         self._mailbox: Mailbox[MetricsRequested | BaseException] = self.env.make(Mailbox)
         self._loop = self.env.make(LoopThread, name="metrics", on_crash=self._mailbox.post)
         self._pending_page: asyncio.Future[str] | None = None
-        """The future of the next page, for which all current clients wait. Only the server's thread uses it."""
+        """The future for the next metrics page, which all current HTTP clients wait for.
+
+        Only the server's thread uses it.
+        """
         self._last_request_number = 0
         """The number of the last request to the root."""
         self._answers: dict[type, Any] = {}
-        """The answers to the last request so far, by message type."""
+        """The replies received so far to the last request for the cluster's state, by message type."""
         self._usage = UsageTotals()
         self._peers_directory = find_peers_directory(os.environ)
         self._group_metrics: GroupMetricsClient | None = None
@@ -87,7 +99,7 @@ class MetricsActor(ProcessActor):
                 self.log.warning("unexpected message %s", type(message).__name__)
 
     def on_wake(self, key: str) -> None:
-        """Try to listen again, or publish what has been answered so far."""
+        """Handle a timer by retrying to open the port, or by publishing the metrics that have arrived so far."""
         if key == port_listener.WAKE_KEY:
             self._port_listener.listen()
         elif StatusReply in self._answers:
@@ -109,7 +121,10 @@ class MetricsActor(ProcessActor):
         self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
 
     async def _render_page(self) -> str:
-        """On the server's thread: return the page, with the groups of services if there are any."""
+        """Return the complete metrics page, including the metrics of peer groups if there are any.
+
+        This runs on the server's thread.
+        """
         return "".join(await asyncio.gather(self._request_tree_metrics(), self._render_group_metrics()))
 
     async def _render_group_metrics(self) -> str:
@@ -123,7 +138,10 @@ class MetricsActor(ProcessActor):
         return await self._group_metrics.fetch_metrics()
 
     async def _request_tree_metrics(self) -> str:
-        """Return the metrics of the tree. The actor asks the root once for all clients that wait."""
+        """Return the metrics of the supervision tree as text.
+
+        The actor asks the root once for all clients that wait.
+        """
         if self._pending_page is None:
             self._pending_page = asyncio.get_running_loop().create_future()
             self._mailbox.post(MetricsRequested())

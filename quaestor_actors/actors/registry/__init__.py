@@ -1,1 +1,1 @@
-"""The registry actor, and the keeper of the etcd in which it stores the locations."""
+"""The registry actor, and the keeper actor that maintains the etcd in which locations are stored."""

@@ -25,10 +25,13 @@ USER_POLL_INTERVAL_S = 5.0
 
 
 class KeeperActor(ProcessActor):
-    """The actor that runs `EtcdMaintainer` on an event loop thread."""
+    """The actor that founds, repairs and compacts this host's etcd.
+
+    It runs `EtcdMaintainer` on an event loop thread.
+    """
 
     def __init__(self) -> None:
-        """Create the actor idle; StartKeeper brings the settings."""
+        """Create the actor, which stays idle until `StartKeeper` brings its settings."""
         super().__init__()
         self._mailbox: Mailbox[EtcdWaitReported | RestartEtcd | BaseException] = self.env.make(Mailbox)
         self._loop = self.env.make(LoopThread, name="keeper", on_crash=self._mailbox.post)
@@ -91,7 +94,10 @@ class KeeperActor(ProcessActor):
 
 
 async def _find_owner(message: StartKeeper) -> tuple[int, int] | None:
-    """Wait until etcd's user and group exist and return their ids, or None if they are this process's own."""
+    """Wait until etcd's Unix user and group exist, and return their ids.
+
+    Return None if they are this process's own.
+    """
     while True:
         try:
             account = look_up_account(build_launch_spec(message.agent, 1))

@@ -1,4 +1,4 @@
-"""Supplies the registry with the services that members of groups on this machine have registered themselves.
+"""Supplies the registry with the services that peer group members on this machine have registered.
 
 The peers daemon holds these services. The first such member starts the daemon; until then, this module polls for its
 socket, and imports nothing.
@@ -18,10 +18,10 @@ if TYPE_CHECKING:
     from quaestor_actors.adapters.peers.joined_services import GroupService, GroupServiceSubscription
 
 POLL_INTERVAL_S = 1.0
-"""The seconds between two polls for the daemon's socket."""
+"""The seconds between two checks for the peers daemon's socket."""
 
 SERVICE_RETENTION_S = 10.0
-"""The time for which services stay registered after the daemon has ended, so that it can restart.
+"""The seconds for which services stay registered after the peers daemon has ended, so it can restart.
 
 Its members then join again.
 """
@@ -31,10 +31,12 @@ FORGET_KEY = "forget services of the previous peers daemon"
 
 
 class PeerServices:
-    """The services of groups on this machine, for one registry."""
+    """The registry's subscription to the services that peer group members on this machine have registered."""
 
     def __init__(self, owner: TreeActor, *, tls: Mapping[str, ClientTls], on_change: Callable[[], None]) -> None:
-        """Create the list empty; `poll_daemon` starts polling for the daemon.
+        """Create the subscription without connecting to the peers daemon.
+
+        `poll_daemon` starts polling for it.
 
         Args:
             owner: the registry. It calls `wake` with the keys POLL_KEY and FORGET_KEY.
@@ -48,21 +50,21 @@ class PeerServices:
         self._connection: GroupServiceSubscription | None = None
         self._current_services: Mapping[Location, GroupService] = {}
         self._previous_services: Mapping[Location, GroupService] = {}
-        """The services of a daemon that has ended, by location."""
+        """The services from a peers daemon that has ended, by location, which are kept while it restarts."""
         self._last_error = ""
 
     @property
     def services(self) -> Mapping[Location, GroupService]:
-        """The current services by location."""
+        """The services that peer group members currently have registered, by location."""
         return {**self._previous_services, **self._current_services}
 
     @property
     def is_connected(self) -> bool:
-        """Whether there is a connection to a daemon, which sends its list soon."""
+        """Whether the registry is connected to a peers daemon, which then soon sends its list of services."""
         return self._connection is not None
 
     def wake(self, key: str) -> None:
-        """Poll for the daemon again, or forget the services of a daemon that has ended."""
+        """Handle a timer by polling for the peers daemon, or by dropping the services of one that has ended."""
         if key == POLL_KEY:
             self.poll_daemon()
         else:
@@ -70,7 +72,7 @@ class PeerServices:
             self._on_change()
 
     def poll_daemon(self) -> None:
-        """Connect to the daemon if there is one; else poll again later."""
+        """Connect to the peers daemon if it is running, or else schedule another attempt."""
         if has_socket(self._directory):
             self._connect()
         if self._connection is None:

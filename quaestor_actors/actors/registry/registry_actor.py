@@ -1,6 +1,6 @@
-"""The registry actor: it knows which services run where.
+"""The registry actor, which knows the locations at which all services run.
 
-The agents send it their registrations. It writes them into the store, and sends its followers, the balancers, every
+The agents send it their registrations. It writes them into the store, and sends its subscribers, the balancers, every
 change of these registrations and of those that other clusters have in the store.
 
 With etcd it has a process of its own, because a process that uses gRPC must not start members. Without etcd it shares a
@@ -63,33 +63,45 @@ from quaestor_actors.core.store import NO_LEASE
 from quaestor_actors.core.store_requests import ClockAdvanced, compute_refresh_interval_s
 
 WAIT_FOR_OWNERS_S = 5.0
-"""The time to wait for the next owner to announce its registrations, before continuing without the rest."""
+"""The seconds that a starting registry waits for the next agent to announce its registrations.
+
+After that, it continues without the rest.
+"""
 
 WAIT_FOR_EACH_OWNER_S = 0.05
-"""The additional waiting time for each missing owner: hundreds of supervisors share the CPUs."""
+"""The extra seconds that a starting registry waits for each agent that has not announced itself yet.
+
+Hundreds of supervisors share the CPUs.
+"""
 
 MAX_LOGGED_OWNERS = 3
-"""The maximum number of missing owners that the log names."""
+"""The maximum number of agents that the warning about missing registrations names."""
 
 LAST_WRITES_TIMEOUT_S = 1.0
-"""The time for which the registry waits for its last writes when it stops."""
+"""The seconds for which a stopping registry waits for its pending writes to the store."""
 
 MIN_REPORT_INTERVAL_S = 0.5
-"""The minimum interval between reports to the root, unless the store's state changes."""
+"""The minimum seconds between two status reports to the root, unless the store's state changes."""
 
 MEMORY_REFRESH_S = 5.0
-"""The interval at which the lease of the in-memory store is renewed. That store cannot be lost, so it is long."""
+"""The seconds between two renewals of the lease in the in-memory store.
+
+That store cannot be lost, so the interval is long.
+"""
 
 MAX_REGISTRATIONS_PER_MESSAGE = 2000
 """The maximum number of registrations in one message, which keeps it well below the largest frame."""
 
 
 PEERS_OWNER = "groups of services"
-"""The owner of services that members of groups have registered themselves."""
+"""The owner name under which the services of peer group members are registered."""
 
 
 class _RegistryActorBase(TreeActor):
-    """The base of both registry actors. It runs `core.registry.local_registry` and `core.registry.registrar`."""
+    """The base class of the registry actors, which store registrations and send them to the balancers.
+
+    The decisions are in `core.registry.local_registry` and `core.registry.registrar`.
+    """
 
     _peers: PeerServices
     _store: StoreThread | InlineStoreRunner
@@ -117,7 +129,7 @@ class _RegistryActorBase(TreeActor):
         self._has_ended = False
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
-        """Handle messages of the root and of owners."""
+        """Handle a message from the root, or registrations from an agent's supervisor."""
         match message:
             case StartRegistry():
                 self._start(message, sender)
@@ -146,7 +158,7 @@ class _RegistryActorBase(TreeActor):
                 self.log.warning("unexpected message %s", type(message).__name__)
 
     def on_wake(self, key: str) -> None:
-        """Handle a deadline."""
+        """Handle an expired timer, such as a lease renewal or the end of the wait for agents' registrations."""
         match key:
             case "registrar":
                 self._apply_event(ClockAdvanced())
@@ -235,7 +247,10 @@ class _RegistryActorBase(TreeActor):
         )
 
     async def _monitor_etcd_space(self, stores: tuple[StoreSpec, ...]) -> None:
-        """Post each change of etcd's space. This runs on the store's thread."""
+        """Watch etcd's database size, and report each change to the actor.
+
+        This runs on the store's thread.
+        """
         from quaestor_actors.adapters.etcd.space import SpaceReader  # noqa: PLC0415 - like `EtcdStore`
 
         await SpaceReader(stores, self._space_rules, environ=os.environ).report_changes(self._store_events.post)
@@ -440,20 +455,20 @@ class _RegistryActorBase(TreeActor):
 
 
 class RegistryActor(_RegistryActorBase, ProcessActor):
-    """A registry with a process of its own."""
+    """A registry actor that runs in its own process, as it must with etcd."""
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
-        """Take the identity from the first message, and handle each message."""
+        """Handle a message, taking the actor's identity from the first one."""
         if isinstance(message, StartRegistry):
             self.begin(message.identity, sender)
         super().receive(message, sender)
 
 
 class CarriedRegistry(_RegistryActorBase, CarriedActor):
-    """A registry in the process of a carrier."""
+    """A registry actor that runs in the process of a carrier, when no etcd is used."""
 
     def on_exit(self) -> None:
-        """Stop the store and close the descriptors, as the end of a process would."""
+        """Stop the store and close the file descriptors, because the carrier's process keeps running."""
         if hasattr(self, "_store"):
             self._store.stop()
         if hasattr(self, "_peers"):

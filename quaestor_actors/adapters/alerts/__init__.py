@@ -1,1 +1,1 @@
-"""Sends messages about incidents: by program, webhook or mail."""
+"""Delivers alerts about incidents to a program, a webhook or a mailbox."""

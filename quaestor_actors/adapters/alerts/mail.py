@@ -1,4 +1,4 @@
-"""Sends a message by mail."""
+"""Sends an alert by mail."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from quaestor_actors.core.spec import MailSpec
 
 TIMEOUT_S = 15.0
 TLS_PORT = 465
-"""The port on which TLS begins with the connection (RFC 8314)."""
+"""The SMTP port on which TLS begins with the connection, without STARTTLS (RFC 8314)."""
 
 
 def send_mail(mail: MailSpec, message: AlertMessage, secrets: Mapping[str, str]) -> str:
-    """Send a mail in plain text; return which of several recipients were refused, and why.
+    """Send an alert as a plain-text mail, and return a description of any recipients that were refused.
 
     Raises:
         NotSentError: the server does not answer, or refuses it for everybody.
@@ -46,7 +46,7 @@ def send_mail(mail: MailSpec, message: AlertMessage, secrets: Mapping[str, str])
 
 
 def compose_mail(mail: MailSpec, message: AlertMessage) -> EmailMessage:
-    """Return the mail. Mail programs show all mails about one incident together."""
+    """Build the mail for an alert, with headers that put all mails about one incident into one thread."""
     # Not every server takes 8 bits.
     found = EmailMessage(policy=SMTP.clone(cte_type="7bit"))
     domain = mail.sender.rpartition("@")[2]
@@ -62,7 +62,7 @@ def compose_mail(mail: MailSpec, message: AlertMessage) -> EmailMessage:
 
 
 def _connect(mail: MailSpec) -> smtplib.SMTP:
-    """Connect with TLS. Only a server on this machine may have none."""
+    """Connect to the SMTP server with TLS, which only a server on this machine may go without."""
     host, port, context = mail.host, mail.port, ssl.create_default_context()
     if port == TLS_PORT:
         return smtplib.SMTP_SSL(host, port, timeout=TIMEOUT_S, context=context)

@@ -1,4 +1,4 @@
-"""The outcome of an attempt to send a message."""
+"""The outcome of an attempt to deliver an alert."""
 
 from __future__ import annotations
 
@@ -7,18 +7,24 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeliveryOutcome:
-    """The result of one attempt to deliver a message."""
+    """The result of one attempt to deliver an alert."""
 
     problem: str = ""
-    """The reason why the message has not arrived, for people and without secrets; empty: it has."""
+    """The reason why the alert was not delivered, or empty if it was.
+
+    The text is for people, and has no secrets.
+    """
     remark: str = ""
-    """A problem with a message that has arrived, such as some of several recipients not getting it."""
+    """A warning about an alert that was delivered, for example that some recipients were refused."""
     wait_s: float = 0.0
     """The seconds that the receiver asks to wait before the next attempt."""
 
 
 class NotSentError(Exception):
-    """The message has not arrived; the text says why, and may have secrets."""
+    """An alert could not be delivered.
+
+    The error's text says why, and may contain secrets.
+    """
 
     def __init__(self, problem: str, *, wait_s: float = 0.0) -> None:
         super().__init__(problem)

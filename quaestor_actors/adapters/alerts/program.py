@@ -1,4 +1,4 @@
-"""Delivers a message to a program."""
+"""Delivers an alert by running a program."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ _FIELDS_IN_ENVIRONMENT = ("id", "action", "kind", "cluster", "host", "summary")
 
 
 def _choose_directory() -> str | None:
-    """Return `/` if the current directory does not answer: a shell would wait for it, when alerts matter most."""
+    """Return `/` as the alert program's working directory if the current one hangs, else None.
+
+    A shell would wait for the current directory, just when alerts matter most.
+    """
     try:
         remote_disks.require_responsive_disk(Path("/proc/self/cwd").readlink())
     except OSError:
@@ -27,7 +30,7 @@ def _choose_directory() -> str | None:
 
 
 def run_alert_program(command: Sequence[str], message: AlertMessage) -> None:
-    """Run a command with a message on its standard input, as JSON, and its most important fields as variables.
+    """Run a command with the alert as JSON on its standard input, and its main fields in the environment.
 
     Raises:
         NotSentError: it cannot be started, or exits with a code other than 0.

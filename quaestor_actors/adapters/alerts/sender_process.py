@@ -1,4 +1,6 @@
-"""Sends each message in a process of its own, so that no name service, server or program can hold up others.
+"""Delivers each alert in a process of its own, so that one slow delivery cannot hold up the others.
+
+A name service, a server or a program may be what is slow.
 
 The process is forked: it runs the code that was loaded, also after an upgrade of the package. It reads the secrets
 itself, so they are in no other process, in no argument and in no variable.
@@ -27,15 +29,20 @@ from quaestor_actors.util import bounded, system_calls
 from quaestor_actors.util.secret_file import REPLACED_FILE_RULES, describe_failure, read_secret_file
 
 ATTEMPT_TIMEOUT_S = 30.0
-"""The seconds that one attempt may take. The process and all that it has started are killed then."""
+"""The seconds that one attempt to deliver an alert may take.
+
+Then the sending process and all that it has started are killed.
+"""
 _MAX_PROBLEM_LENGTH = 300
 
 
 class DeliveryAttempt:
-    """An attempt to send a message."""
+    """One attempt to deliver an alert, in a forked process."""
 
     def __init__(self, receiver: ReceiverSpec, message: AlertMessage) -> None:
-        """Start the process. The caller waits until `pidfd` is readable, or until the deadline.
+        """Fork the process that delivers the alert.
+
+        The caller waits until `pidfd` is readable, or until the deadline.
 
         Raises:
             OSError: it cannot be started.
@@ -48,7 +55,7 @@ class DeliveryAttempt:
         self.pidfd = system_calls.pidfd_open(self._pid)
 
     def finish(self) -> DeliveryOutcome:
-        """Return the outcome. If the process still runs, it is killed, with all that it has started."""
+        """Return the outcome of the delivery, after killing the process and its children if it still runs."""
         is_late = not select.select([self.pidfd], [], [], 0)[0]
         if is_late:
             os.killpg(self._pid, signal.SIGKILL)
@@ -69,7 +76,7 @@ class DeliveryAttempt:
 
 
 def _deliver_and_exit(receiver: ReceiverSpec, message: AlertMessage, answer: TextIO) -> NoReturn:
-    """Send a message, write the outcome to `answer`, and exit the process."""
+    """Deliver an alert, write the outcome to the file `answer`, and exit the process."""
     code = 1
     try:
         os.setsid()
@@ -108,7 +115,7 @@ def _deliver(receiver: ReceiverSpec, message: AlertMessage) -> DeliveryOutcome:
 
 
 def _send_to_receiver(receiver: ReceiverSpec, message: AlertMessage, secrets: Mapping[str, str]) -> str:
-    """Send a message; return what was wrong although it has arrived."""
+    """Send an alert to a webhook, mailbox or program, and return any warning about the delivery."""
     if receiver.webhook is not None:
         post_to_webhook(receiver.webhook, message, secrets)
     elif receiver.mail is not None:
@@ -119,7 +126,10 @@ def _send_to_receiver(receiver: ReceiverSpec, message: AlertMessage, secrets: Ma
 
 
 def _sanitize_problem(problem: str, receiver: ReceiverSpec, secrets: Mapping[str, str]) -> str:
-    """Return a problem as one short line without secrets. A server or a program may repeat whatever it has got."""
+    """Return an error text as one short line, with secrets masked.
+
+    A server or a program may repeat whatever it was sent.
+    """
     if not problem:
         return ""
     # A program inherits the environment, and the address of a proxy may have a password.

@@ -1,4 +1,4 @@
-"""Sends a message as an HTTP request."""
+"""Sends an alert to a webhook as an HTTP request."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ from quaestor_actors.core.spec import WebhookSpec
 
 TIMEOUT_S = 15.0
 MAX_ERROR_BODY_BYTES = 8192
-"""The most bytes read of an error response. Far fewer are shown, but a secret must be whole to be masked."""
+"""The maximum number of bytes that are read from the body of an HTTP error response.
+
+Far fewer are shown, but a secret must be whole to be masked.
+"""
 MAX_RETRY_AFTER_S = 3600.0
 
 _URL = re.compile(
@@ -34,14 +37,19 @@ _BAD_ADDRESS = "the address is not a valid URL; percent-encode spaces, letters b
 
 
 class _NoRedirects(urllib.request.HTTPRedirectHandler):
-    """Refuses redirects: a POST would become a GET without a body, and secrets would reach another server."""
+    """An HTTP handler that refuses to follow redirects.
+
+    A POST would become a GET without a body, and secrets would reach another server.
+    """
 
     def redirect_request(self, *_: Any) -> None:
-        """Follow no redirect, which makes the answer an error."""
+        """Refuse the redirect, so that the response becomes an HTTP error."""
 
 
 def post_to_webhook(webhook: WebhookSpec, message: AlertMessage, secrets: Mapping[str, str]) -> None:
-    """Send a message. Proxies are those of the environment, and certificates are checked against the system's roots.
+    """Post an alert to a webhook.
+
+    Proxies are those of the environment, and certificates are checked against the system's roots.
 
     Args:
         webhook: where to, and in which form.
@@ -81,14 +89,17 @@ def post_to_webhook(webhook: WebhookSpec, message: AlertMessage, secrets: Mappin
 
 
 def list_secrets(webhook: WebhookSpec, secrets: Mapping[str, str]) -> list[str]:
-    """Return the texts to mask in a server's answer: the address and its path, and credentials in headers."""
+    """Return the secrets of a webhook that must be masked in the server's answer.
+
+    They are the address and its path, and the credentials in headers.
+    """
     urls = [webhook.url, *secrets.values()]
     routes = [found["route"].removeprefix("/") for url in urls if (found := _URL.fullmatch(url))]
     return [webhook.url, *routes, *select_credentials(webhook.headers)]
 
 
 def _split_login(url: str) -> tuple[str, bytes]:
-    """Return an address without its user and password, and those as `user:password`; empty: it has none.
+    """Split a URL into the URL without credentials and `user:password`, which is empty if there are none.
 
     Raises:
         NotSentError: it is not valid. The errors of urllib would quote parts of it.
@@ -117,7 +128,10 @@ def _describe_http_error(error: HTTPError, answer: str) -> str:
 
 
 def _parse_retry_after(headers: email.message.Message) -> float:
-    """Return the time in `Retry-After`: seconds or a date (RFC 9110, section 10.2.3)."""
+    """Return the seconds to wait that the `Retry-After` header asks for.
+
+    The header holds seconds or a date (RFC 9110, section 10.2.3).
+    """
     text = headers.get("Retry-After", "0")
     try:
         wait_s = float(text) if text.isdecimal() else parsedate_to_datetime(text).timestamp() - time.time()

@@ -1,1 +1,1 @@
-"""The balancer without its actor: its gRPC server, and the monitoring of all locations."""
+"""The balancer's gRPC server and its monitoring of all locations, independent of the balancer actor."""

@@ -1,4 +1,4 @@
-"""The balancer without its actor: a thread that watches all locations, and gRPC's own, on which clients are answered.
+"""Runs the balancer, with one thread that monitors all locations and gRPC's thread that answers clients.
 
 `BalancerServer` is for the owner on another thread. `_BalancerEngine` runs on the loop of the first thread. It passes
 events to `core.balancing`, which decides, and performs the effects. Requests come on gRPC's thread. Events and requests
@@ -90,31 +90,40 @@ if TYPE_CHECKING:
     from quaestor_actors.adapters.xds.control_plane import XdsServer
 
 HEARTBEAT_INTERVAL_S = 300.0
-"""The period of health checks. Load requests are more frequent and find a hung location first."""
+"""The seconds between two health checks of a location.
+
+Load requests are more frequent, and find a hung location first.
+"""
 
 MAX_SUCCESSOR_ATTEMPTS = 3
-"""The most new connections that seek a successor on the port of a service's last location.
+"""The maximum number of reconnects to find a replacement process on a service's last usable port.
 
 They are made when that location says NOT_SERVING. While two processes listen, a connection may reach either.
 """
 
 POLL_RELEASE_DELAY_S = 0.02
-"""The time in which a balancer that stops ceases to accept requests."""
+"""The seconds after which a draining balancer answers its waiting long polls.
+
+By then it has ceased to accept requests.
+"""
 
 TRAFFIC_TICK_S = 0.2
-"""The seconds between two steps of probations and slow starts, while there are any."""
+"""The seconds between two updates of the call shares of members on probation or in slow start."""
 
 HAND_OUT_FLUSH_INTERVAL_S = 0.02
-"""The seconds between two flushes of hand-outs to the loop. Waking it for each would outlast the answer."""
+"""The seconds between two batches of hand-outs that gRPC's thread passes to the event loop.
+
+Waking the loop for each hand-out would take longer than the answer itself.
+"""
 
 FLUSH_INTERVAL_PER_FRONTEND_S = 0.002
-"""The seconds between two flushes of hand-outs, for each other frontend that is told of them, too.
+"""The seconds between two batches of hand-outs, per other frontend that must be sent them.
 
 So each frontend gets equally many messages, however many frontends there are.
 """
 
 SHARED_FLUSH_BURST = 16
-"""The number of messages to other frontends that are sent without a delay, unless there were many before.
+"""The number of hand-out messages that may be sent to other frontends in a burst, without delay.
 
 So clients that come at the same moment get different locations.
 """
@@ -122,11 +131,17 @@ So clients that come at the same moment get different locations.
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BalancerServing:
-    """The first view is complete. The balancer reports SERVING as soon as `on_notice` has returned from this."""
+    """A notice that the balancer has checked all locations for the first time, and is about to serve.
+
+    The balancer reports SERVING as soon as `on_notice` has returned from this notice.
+    """
 
 
 BalancerNotice = LocationOffered | LocationWithheld | LocationEjected | LocationRestored | BalancerServing | XdsRejected
-"""The notices for the owner: which locations get clients, which do not, and why; and what clients of xDS reject."""
+"""Any event that the balancer reports to its owner.
+
+The notices say which locations get clients, which do not and why, and what xDS clients reject.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -138,17 +153,23 @@ class LocationStatus:
     reason: str
     report: LoadReport | None
     load: float | None
-    """The load for the ranking, including hand-outs: 0 idle, 1 full. A busy location has 1; None: it is not offered."""
+    """The load by which the location is ranked, from 0 (idle) to 1 (full), or None if it is not offered.
+
+    It includes hand-outs. A busy location has 1.
+    """
     handed_out: int
-    """The number of hand-outs that the location's report does not include yet."""
+    """The number of hand-outs of this location that its last load report does not include yet."""
     report_age_s: float | None
     weight: float | None = None
-    """The weight for xDS clients; without xDS the request capacity, which divides the load. None: not offered."""
+    """The location's weight for xDS clients, or None if the location is not offered.
+
+    Without xDS this is the request capacity, which divides the load.
+    """
     errors: MemberErrors = field(default_factory=MemberErrors)
     counts_failures: bool = False
-    """Whether the server reports these errors itself. Otherwise clients report them to this balancer."""
+    """Whether the server counts its failed calls itself, rather than clients reporting them."""
     share: float = 1.0
-    """The location's share of the calls: less than 1 during a slow start or a probation, 0 while ejected."""
+    """The location's share of the calls, which is below 1 in slow start or probation, and 0 while ejected."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -223,7 +244,7 @@ class BalancerServer:
         return self._port
 
     def set_registrations(self, registrations: Iterable[Registration]) -> None:
-        """Replace all registered locations by these. The change is applied later, on the balancer's thread.
+        """Replace all registered locations, asynchronously on the balancer's thread.
 
         A location with another incarnation than before is a new one: its old connection is dropped at once.
         """
@@ -236,11 +257,14 @@ class BalancerServer:
         self._loop.post(lambda: self._engine.apply_registry_change(event))
 
     def find_objections(self, questions: Sequence[OfferQuestion]) -> tuple[str, ...]:
-        """Return for each question what clients would lose, after all earlier changes; empty: nothing."""
+        """Return, for each location to be replaced, what clients would lose by that, or an empty text.
+
+        The answers take all earlier changes into account.
+        """
         return self._loop.call(self._engine.find_objections(questions)).result()
 
     def count_calls(self, places: Sequence[ServiceAddress]) -> tuple[CountedCalls, ...]:
-        """Return how the calls at each place have ended, without disturbing the balancer."""
+        """Return the counts of ended calls at each service address, without blocking the balancer."""
         return count_calls(self._engine.view, places, self._engine.traffic)
 
     def drain(self, grace_s: float) -> None:
@@ -254,11 +278,14 @@ class BalancerServer:
             self._loop.stop()
 
     def list_xds_clients(self) -> tuple[XdsClient, ...]:
-        """Return the clients of the control plane, without disturbing it; none without `xds` in the configuration."""
+        """Return the connected xDS clients without blocking the balancer, or none if xDS is not configured."""
         return () if self._engine.xds is None else self._engine.xds.list_clients()
 
     def build_status(self) -> BalancerStatus:
-        """Return the current state, without disturbing the balancer. Call this after `start`."""
+        """Return a snapshot of the balancer's state, without blocking the balancer.
+
+        Call this after `start`.
+        """
         now = self._loop.time()
         entries = sorted(self._engine.view.iter_entries(), key=lambda entry: entry.registration.location)
         return BalancerStatus(
@@ -273,7 +300,7 @@ class BalancerServer:
 
 
 class _BalancerEngine:
-    """Applies events to the view and performs the effects, on the loop.
+    """Applies events to the balancer's view of the locations, and performs the effects on the event loop.
 
     It is the `LoadListener` of the load watch and the `Discovery` of the frontend, which is called on gRPC's thread.
     """
@@ -306,9 +333,9 @@ class _BalancerEngine:
             has_own_ranking=not isinstance(ranking, LeastLoaded),
         )
         self._view_lock = threading.Lock()
-        """The lock that is held while the view is replaced."""
+        """The lock that is held while the balancer's view of the locations is replaced."""
         self._pending_hand_outs = deque[Location]()
-        """The hand-outs that have not been passed to the loop yet."""
+        """The locations that were given to clients, and that the event loop has not recorded yet."""
         self._is_flush_scheduled = False
         """Whether the loop is already going to flush the pending hand-outs."""
         self._flush_timer: asyncio.TimerHandle | None = None
@@ -321,7 +348,10 @@ class _BalancerEngine:
         self._has_registrations = False
         self._unchecked_registrations: set[Registration] = set()
         self._successor_attempts: dict[Registration, int] = {}
-        """The number of attempts so far, for each location that awaits the first answer over a new connection."""
+        """The number of reconnects so far to find a replacement process, by location.
+
+        It has only the locations that await the first answer over a new connection.
+        """
         timing = HealthTiming(response_timeout_s=spec.response_timeout_s, heartbeat_interval_s=HEARTBEAT_INTERVAL_S)
         self._ca_certificate_file = spec.ca_certificate_file
         self._credentials: dict[ClientTls, Credentials] = {}
@@ -362,7 +392,7 @@ class _BalancerEngine:
         return self._has_registrations
 
     def discover(self, *, scope: str, service_name: str, max_count: int) -> tuple[Location, ...]:
-        """Answer `DiscoverServices`."""
+        """Answer the `DiscoverServices` RPC with a service's usable locations in random order."""
         return discover(
             self.view,
             scope=scope,
@@ -372,7 +402,7 @@ class _BalancerEngine:
         )
 
     def discover_top(self, *, scope: str, service_name: str, max_count: int) -> tuple[Location, ...]:
-        """Answer `DiscoverTopServices`."""
+        """Answer the `DiscoverTopServices` RPC with a service's best locations, and record the hand-outs."""
         shares, drawn = self.traffic.draw_fixed_share_member((scope, service_name), self._random.random)
         with self._view_lock:
             locations, self.view = discover_top(
@@ -392,7 +422,7 @@ class _BalancerEngine:
         return locations
 
     def poll(self, request: PollServiceRequest, reply: Reply) -> None:
-        """Answer `PollService`."""
+        """Answer the long-polling `PollService` RPC."""
         self._polls.handle_poll(request, reply)
 
     def _on_client_report(self, report: ClientReport) -> None:
@@ -417,7 +447,7 @@ class _BalancerEngine:
         self._perform_traffic_effects(self.traffic.advance(self._loop.time()))
 
     def _refresh_clients(self, services: set[ServiceKey]) -> None:
-        """Tell the clients that choose by themselves about services that may have changed."""
+        """Notify the xDS and long-polling clients about services whose locations may have changed."""
         self._polls.refresh(services)
         if self.xds is not None:
             self.xds.refresh_services(services)
@@ -452,7 +482,7 @@ class _BalancerEngine:
         self._apply_event(event)
 
     async def find_objections(self, questions: Sequence[OfferQuestion]) -> tuple[str, ...]:
-        """Return for each question what clients would lose; empty: nothing."""
+        """Return, for each location to be replaced, what clients would lose by that, or an empty text."""
         if self.frontend.state is FrontendState.WAITING:
             # Clients still use what the previous balancer has told them.
             return ("has not checked all locations since its start",) * len(questions)
@@ -464,7 +494,7 @@ class _BalancerEngine:
         return tuple(find_objection(self.view, question, protocols) for question in questions)
 
     def on_load_requested(self, registration: Registration) -> None:
-        """Record that `ReportLoad` is being called."""
+        """Record that the balancer has sent a `ReportLoad` request to a location."""
         self._apply_event(LoadRequested(registration=registration))
 
     def on_load_reported(self, registration: Registration, report: LoadReport) -> None:
@@ -477,7 +507,7 @@ class _BalancerEngine:
         self._apply_event(LoadReported(registration=registration, report=report))
 
     def on_load_pushed(self, registration: Registration, report: LoadReport) -> None:
-        """Apply a load report from a watch."""
+        """Apply a load report that a location has pushed over a stream."""
         # As if `ReportLoad` had just been called: without a count of started requests, the report then includes all
         # hand-outs until now.
         self.on_load_requested(registration)
@@ -492,7 +522,10 @@ class _BalancerEngine:
         self._apply_event(LoadRequestFailed(registration=registration, reason=reason, is_busy=True))
 
     def on_load_refused(self, registration: Registration, reason: str) -> None:
-        """Record that a location does not report its load. With a configured capacity, an estimate ranks it."""
+        """Record that a location refuses to report its load.
+
+        If a capacity is configured, the location is ranked by an estimate.
+        """
         location = registration.location
         self.traffic.record_load_refusal(location)
         if self._spec.find_service(build_resource_name(location.scope, location.service_name)).request_capacity is None:
@@ -501,11 +534,11 @@ class _BalancerEngine:
             self._apply_event(LoadReported(registration=registration, report=self.traffic.estimate_load(location)))
 
     def on_orca_reported(self, registration: Registration, load: OrcaLoad | None) -> None:
-        """Record the ORCA report of a location that does not report its load otherwise."""
+        """Record the ORCA load report of a location that does not report its load otherwise."""
         self.traffic.record_orca_load(registration.location, load)
 
     async def start(self) -> int:
-        """Listen to other frontends, then to clients; return the port."""
+        """Start listening to the other frontends and then to clients, and return the port."""
         if self._exchange is not None:
             self._exchange.start(self._on_remote_hand_outs, self._apply_client_report)
         port = await self.frontend.start()
@@ -533,13 +566,13 @@ class _BalancerEngine:
         return control_plane
 
     async def drain(self, grace_s: float) -> None:
-        """Stop answering clients; running requests get this time."""
+        """Stop accepting requests, and give the running ones `grace_s` seconds to finish."""
         # Afterwards, so that the clients' next requests are refused.
         asyncio.get_running_loop().call_later(POLL_RELEASE_DELAY_S, self._polls.release_all)
         await self.frontend.drain(grace_s)
 
     async def close(self) -> None:
-        """Stop everything at once."""
+        """Stop all servers, timers and monitoring at once."""
         await self.frontend.drain(0)
         self._polls.release_all()
         if self._traffic_tick is not None:
@@ -663,7 +696,7 @@ class _BalancerEngine:
         )
 
     def _get_credentials(self, tls: ClientTls) -> Credentials:
-        """Return the same object for the same files, so that the locations of a server can share a connection."""
+        """Return the cached credentials for some TLS files, so that a server's locations share a connection."""
         if tls not in self._credentials:
             files = asdict(tls)
             files["ca_certificate_file"] = files["ca_certificate_file"] or self._ca_certificate_file
@@ -674,7 +707,10 @@ class _BalancerEngine:
 def _affects_offered_locations(
     event: HealthChanged | LoadRequested | LoadReported | LoadRequestFailed, before: LiveView, after: LiveView
 ) -> bool:
-    """Return whether an event may change which locations clients get. Most only repeat what is known."""
+    """Return whether an event may change which locations clients get.
+
+    Most events only repeat what is known.
+    """
     if not isinstance(event, LoadRequestFailed):
         return isinstance(event, HealthChanged)
     return before.find_entry(event.registration) != after.find_entry(event.registration)

@@ -42,13 +42,16 @@ MAX_NAME_LENGTH = 1024
 """The longest scope or service name in a request, in characters."""
 
 MAX_REQUEST_SIZE = 65_536
-"""The size limit of a request in bytes. The largest is a client's report, which clients keep below this."""
+"""The maximum size of a request to the balancer, in bytes.
+
+The largest request is a client's report, which clients keep below this size.
+"""
 
 MAX_REFLECTION_STREAMS = 100
 """The number of clients that may use reflection at the same time. Each takes a thread until it has finished."""
 
 FIRST_VIEW_TIMEOUT_S = 1.0
-"""The longest time that a request waits for the first view."""
+"""The maximum seconds that a request waits for a new balancer to finish checking all locations."""
 
 _FULL_SERVICE_NAME = service_discovery_pb2.DESCRIPTOR.services_by_name["ServiceDiscoveryGrpc"].full_name
 
@@ -56,17 +59,23 @@ _HEALTH_SERVICE_NAME = health_pb2.DESCRIPTOR.services_by_name["Health"].full_nam
 
 
 class FrontendState(StrEnum):
-    """The state of the frontend. Health checks report SERVING in the state of that name, else NOT_SERVING."""
+    """The lifecycle state of the balancer's gRPC server.
+
+    Health checks report SERVING in the state of that name, else NOT_SERVING.
+    """
 
     WAITING = "waiting"
-    """The frontend listens, but does not have the first view yet."""
+    """The frontend listens, but the balancer has not yet checked all locations."""
     SERVING = "serving"
     DRAINING = "draining"
     """The frontend finishes running requests and refuses new ones."""
 
 
 class LocationFinder(Protocol):
-    """Finds the locations. The frontend calls it for each request, on gRPC's thread or the loop; it must not block."""
+    """The interface through which the frontend finds the locations of a service for a request.
+
+    The frontend calls it on gRPC's thread or on the loop, so it must not block.
+    """
 
     @property
     def has_registrations(self) -> bool:
@@ -74,23 +83,29 @@ class LocationFinder(Protocol):
         ...
 
     def discover(self, *, scope: str, service_name: str, max_count: int) -> Sequence[Location]:
-        """Return usable locations in random order; all if `max_count` is 0."""
+        """Return up to `max_count` usable locations in random order, or all of them if it is 0."""
         ...
 
     def discover_top(self, *, scope: str, service_name: str, max_count: int) -> Sequence[Location]:
-        """Return usable locations, best first; all if `max_count` is 0."""
+        """Return up to `max_count` usable locations with the best first, or all of them if it is 0."""
         ...
 
     def poll(self, request: service_discovery_pb2.PollServiceRequest, reply: Callable[[bytes], None]) -> None:
-        """Take a request of `PollService` on the loop, and reply within a few seconds."""
+        """Handle a `PollService` request on the event loop, and reply within a few seconds."""
         ...
 
 
 class Frontend:
-    """The server. Call all methods on the loop."""
+    """The balancer's gRPC server, which serves discovery, health checks and reflection.
+
+    Call all methods on the loop.
+    """
 
     def __init__(self, *, spec: BalancerSpec, discovery: LocationFinder, counter: CounterFile | None = None) -> None:
-        """Store the settings; `start` listens. The counter counts requests."""
+        """Store the settings, without listening until `start` is called.
+
+        `counter` counts the requests.
+        """
         self._spec = spec
         self._discovery = _DiscoveryService(discovery, counter or CounterFile(None), xds=spec.xds)
         self._health = _HealthService()
@@ -98,7 +113,10 @@ class Frontend:
 
     @property
     def state(self) -> FrontendState:
-        """The state, which health checks report. Thread-safe."""
+        """The frontend's lifecycle state, which health checks report.
+
+        This is thread-safe.
+        """
         return self._health.state
 
     @property
@@ -158,11 +176,14 @@ class _DiscoveryRequest(NamedTuple):
 
 @dataclass(slots=True)
 class _PendingPoll:
-    """A request of `PollService`."""
+    """A `PollService` request that waits for its response."""
 
     request: service_discovery_pb2.PollServiceRequest
     response: Future[bytes | None] | None = None
-    """The future response, set when the loop gets the request. It yields None if the first view is incomplete."""
+    """The future of the encoded response, which is set when the event loop gets the request.
+
+    It yields None if the balancer has not yet checked all locations.
+    """
 
 
 class _DiscoveryService:
@@ -173,14 +194,20 @@ class _DiscoveryService:
         self._counter = counter
         self._xds = xds
         self._lock = threading.Lock()
-        """The lock held while an answer is counted. Requests that awaited the first view are answered on the loop."""
+        """The lock that protects the request counters.
+
+        Requests that waited for the initial checks of all locations are answered on the loop, not on gRPC's thread.
+        """
         self._is_open = False
         self._waiting_answers: dict[Callable[[], None], asyncio.TimerHandle] = {}
-        """The answers that wait for the first view, each with the timer of its timeout."""
+        """The answers that wait until all locations have been checked once, each with its timeout timer."""
         self.requests_answered = 0
 
     def add_to_server(self, server: grpc.Server, loop: asyncio.AbstractEventLoop) -> None:
-        """Make a server answer discovery requests. The loop is the one on which `open` is called."""
+        """Register the discovery RPC handlers with a gRPC server.
+
+        `loop` is the event loop on which `start_serving` is called.
+        """
         threads = InlineExecutor(partial(self._admit_request, loop))
         methods = {"DiscoverServices": self._discovery.discover, "DiscoverTopServices": self._discovery.discover_top}
         handlers: dict[str, grpc.RpcMethodHandler[Any, Any]] = {
@@ -202,13 +229,16 @@ class _DiscoveryService:
         add_methods(server, _FULL_SERVICE_NAME, handlers)
 
     def open(self) -> None:
-        """Answer the waiting requests, and all new ones at once."""
+        """Answer the requests that have been waiting, and answer new requests at once from now on."""
         self._is_open = True
         for answer in list(self._waiting_answers):
             self._release_answer(answer)
 
     def _admit_request(self, loop: asyncio.AbstractEventLoop, answer: Callable[[], None], _request: object) -> None:
-        """Delay an answer until the first view is complete; after the timeout, an incomplete view has to do."""
+        """Delay an answer until all locations have been checked once, or until a timeout passes.
+
+        After the timeout, the answer comes from an incomplete view.
+        """
         if self._is_open:
             answer()
         else:
@@ -227,7 +257,7 @@ class _DiscoveryService:
         answer()
 
     def _admit_poll(self, loop: asyncio.AbstractEventLoop, answer: Callable[[], None], poll: object) -> None:
-        """Delay an answer until the loop has the response, so that no thread waits for it."""
+        """Delay the answer to a long poll until the event loop has the response, so that no thread waits."""
         if isinstance(poll, _PendingPoll):
             self._forward_poll_to_loop(loop, poll).add_done_callback(lambda _: answer())
         else:
@@ -292,7 +322,7 @@ class _DiscoveryService:
 
 
 def _parse_discovery_request(raw: bytes) -> _DiscoveryRequest | str:
-    """Return a request, or what is wrong with it."""
+    """Parse the bytes of a discovery request, and return the request or an error message."""
     arrived_at = time.monotonic()
     try:
         request = service_discovery_pb2.DiscoverServicesRequest.FromString(raw)
@@ -307,7 +337,7 @@ def _parse_discovery_request(raw: bytes) -> _DiscoveryRequest | str:
 
 
 def _parse_poll_request(raw: bytes) -> _PendingPoll | str:
-    """Return a request of `PollService`, or what is wrong with it."""
+    """Parse the bytes of a `PollService` request, and return the request or an error message."""
     try:
         request = service_discovery_pb2.PollServiceRequest.FromString(raw)
     except DecodeError:
@@ -317,7 +347,7 @@ def _parse_poll_request(raw: bytes) -> _PendingPoll | str:
 
 
 def _check_names(**names: str) -> str:
-    """Return an error if one of these fields is too long; empty: none is."""
+    """Return an error message if one of the given request fields is too long, else an empty text."""
     for field, name in names.items():
         if len(name) > MAX_NAME_LENGTH:
             return f"{field} must be at most {MAX_NAME_LENGTH} characters, got {len(name)}"
@@ -326,7 +356,10 @@ def _check_names(**names: str) -> str:
 
 @lru_cache(maxsize=4096)
 def _encode_location(location: Location) -> bytes:
-    """Return the response with this location alone. The response with several is the same bytes one after another."""
+    """Return the serialized discovery response for a single location.
+
+    The response for several locations is the concatenation of these bytes.
+    """
     message = service_discovery_pb2.ServiceLocationMsg(
         scope=location.scope, service_name=location.service_name, host_name=location.host_name, port=location.port
     )
@@ -334,7 +367,7 @@ def _encode_location(location: Location) -> bytes:
 
 
 class _HealthService:
-    """`grpc.health.v1.Health` of the frontend.
+    """The frontend's implementation of the gRPC health service, `grpc.health.v1.Health`.
 
     The servicer of grpc_health does not fit. A client that leaves while the status changes can lock it up, unless each
     watcher takes a thread. And its streams never end by themselves, so a drain would take the whole grace period.
@@ -346,7 +379,7 @@ class _HealthService:
         self._threads = ThreadPerCallExecutor()
 
     def add_to_server(self, server: grpc.Server) -> None:
-        """Make a server answer health checks."""
+        """Register the health-check RPC handlers with a gRPC server."""
         threads = InlineExecutor()
         codecs: Any = {
             "request_deserializer": make_safe_decoder(health_pb2.HealthCheckRequest.FromString),
@@ -381,7 +414,7 @@ class _HealthService:
             self._watchers.discard(watcher)
 
     def get_status(self, service: str) -> int:
-        """Return the current status of a service, as a number of the protocol."""
+        """Return a service's current health as a `ServingStatus` number of the gRPC health protocol."""
         if service not in {"", BALANCER_SERVICE, _FULL_SERVICE_NAME}:
             name = "SERVICE_UNKNOWN"
         elif self.state is FrontendState.SERVING:
@@ -392,7 +425,7 @@ class _HealthService:
 
 
 class _HealthStream:
-    """A client that watches the health."""
+    """One client's `Watch` stream of the gRPC health service."""
 
     def __init__(self, health: _HealthService, service: str, send: Callable[[Any], None]) -> None:
         self._health = health
@@ -403,7 +436,7 @@ class _HealthStream:
         self._lock = threading.Lock()
 
     def send_current_status(self) -> None:
-        """Send the status if it has changed, and end the stream of a frontend that drains.
+        """Send the health status if it has changed, and end the stream if the frontend is draining.
 
         This waits until the client takes the status, so it needs a thread of its own.
         """
@@ -420,7 +453,10 @@ class _HealthStream:
 
 
 class _ReflectionService:
-    """Describes the services to tools like grpcurl. Each stream takes a thread until the client ends it."""
+    """The gRPC reflection service, which describes the balancer's services to tools like grpcurl.
+
+    Each stream takes a thread until the client ends it.
+    """
 
     def __init__(self) -> None:
         names = (_FULL_SERVICE_NAME, _HEALTH_SERVICE_NAME, reflection.SERVICE_NAME)
@@ -428,7 +464,7 @@ class _ReflectionService:
         self._stream_slots = threading.BoundedSemaphore(MAX_REFLECTION_STREAMS)
 
     def add_to_server(self, server: grpc.Server) -> None:
-        """Make a server describe its services."""
+        """Register the reflection RPC handler with a gRPC server."""
         handler = grpc.stream_stream_rpc_method_handler(
             self._serve_reflection_stream,
             request_deserializer=make_safe_decoder(reflection_pb2.ServerReflectionRequest.FromString),

@@ -1,4 +1,6 @@
-"""Frontends that share a port notify each other of their hand-outs, to send their clients to different places.
+"""Lets balancer frontends that share a port tell each other which locations they gave to clients.
+
+So they send their clients to different locations.
 
 They also pass on the reports of their clients, so that all of them eject the same members.
 
@@ -35,29 +37,38 @@ _MAX_READS = 64
 log = logging.getLogger(__name__)
 
 HandOutListener = Callable[[Sequence[Location]], None]
-"""A function that gets the hand-outs of one service: each location as often as it was handed out."""
+"""A callback for the locations of one service that another frontend has given to clients.
+
+Each location occurs as often as it was handed out.
+"""
 
 
 if TYPE_CHECKING:
     _HandOutsJson: TypeAlias = tuple[str, str, list[tuple[str, int, bool, int]]]
-    """A datagram with hand-outs: the scope, the service, and each location's host, port, use of TLS and count."""
+    """The JSON of a datagram that lists the hand-outs of one service.
+
+    It has the scope, the service, and each location's host, port, use of TLS and count.
+    """
 
     class _ReportJson(TypedDict):
-        """A datagram with a client's report."""
+        """The JSON of a datagram that forwards a client's report of its calls."""
 
         client: str
         service: tuple[str, str]
-        """The scope and the name."""
+        """The scope and the name of the service."""
         places: list[tuple[str, int, bool, int, int, int]]
         """Each location's host, port and use of TLS, and the numbers of its ended, failed and running calls."""
         has_caller_errors: bool
 
 
 class HandOutExchange:
-    """Sends and receives hand-outs for one frontend. Call all methods on the loop."""
+    """Exchanges hand-outs between one balancer frontend and the others that share its port.
+
+    Call all methods on the loop.
+    """
 
     def __init__(self, directory: Path, *, number: int, count: int) -> None:
-        """Store the settings; `start` makes the socket.
+        """Store the settings, without creating the socket until `start` is called.
 
         Args:
             directory: The directory of the sockets; mode 0700.
@@ -75,12 +86,12 @@ class HandOutExchange:
         self._has_failed = False
 
     def start(self, listener: HandOutListener, on_report: Callable[[ClientReport], None]) -> None:
-        """Make the socket, and call the functions with the hand-outs and the reports of other frontends."""
+        """Create the socket, and pass the other frontends' hand-outs and client reports to the callbacks."""
         self._listener, self._on_report = listener, on_report
         self._ensure_socket()
 
     def _ensure_socket(self) -> None:
-        """Make the socket, or make it again if its file is gone; check again in a second."""
+        """Create the socket if it or its file is missing, and schedule the next check in a second."""
         self._socket_check_timer = asyncio.get_running_loop().call_later(_SOCKET_CHECK_INTERVAL_S, self._ensure_socket)
         if self._is_reachable():
             return
@@ -97,7 +108,10 @@ class HandOutExchange:
             self._has_failed = False
 
     def _is_reachable(self) -> bool:
-        """Return whether others find the socket by its path. The file or its directory may have been replaced."""
+        """Return whether the other frontends can still reach this socket by its path.
+
+        The file or its directory may have been replaced.
+        """
         if self._socket is None:
             return False
         try:
@@ -118,7 +132,10 @@ class HandOutExchange:
         asyncio.get_running_loop().add_reader(self._socket, self._receive, self._listener)
 
     def broadcast_hand_outs(self, locations: Sequence[Location]) -> None:
-        """Notify the other frontends of new hand-outs: each location as often as it was handed out."""
+        """Send the other frontends the locations that this one has just given to clients.
+
+        Each location occurs as often as it was handed out.
+        """
         services: dict[tuple[str, str], Counter[Location]] = {}
         for location in locations:
             services.setdefault((location.scope, location.service_name), Counter())[location] += 1
@@ -140,7 +157,7 @@ class HandOutExchange:
                     continue
 
     def close(self) -> None:
-        """Close the socket. Its file stays until the successor replaces it."""
+        """Close the socket, and leave its file for the next frontend process to replace."""
         if self._socket_check_timer is not None:
             self._socket_check_timer.cancel()
         self._close_socket()
@@ -186,7 +203,10 @@ def _encode_hand_outs(hand_outs: Counter[Location]) -> Iterator[bytes]:
 
 
 def _encode_report(report: ClientReport) -> Iterator[bytes]:
-    """Yield a report in parts, each as that of another client: a report replaces the previous one of its client."""
+    """Yield a client's report as datagrams, each under a client name of its own.
+
+    The names must differ because a report replaces the previous one of its client.
+    """
     places = [
         (
             each.host_name,

@@ -1,4 +1,4 @@
-"""Follows the loads of serving locations by `WatchLoad` and `ReportLoad`, or else by ORCA.
+"""Monitors the load of serving locations with the `WatchLoad` and `ReportLoad` RPCs, or else by ORCA.
 
 `core.balancing.load_schedule` decides which location is watched or asked, and when. This module makes the calls.
 """
@@ -36,12 +36,18 @@ from quaestor_actors.core.location import Registration
 from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc, orca_pb2
 
 MIN_READ_INTERVAL_S = 0.002
-"""The shortest time between two reads of a watch. Workers with our library send at most one report in 5 ms."""
+"""The minimum seconds between two reads from a stream of load reports.
+
+Workers with our library send at most one report in 5 ms.
+"""
 
 ORCA_METHOD = "/xds.service.orca.v3.OpenRcaService/StreamCoreMetrics"
 
 ORCA_INTERVAL_S = 1
-"""The requested seconds between two ORCA reports. A server may have a longer minimum: 30 s in gRPC for Go."""
+"""The seconds between two ORCA load reports that the balancer asks for.
+
+A server may have a longer minimum: 30 s in gRPC for Go.
+"""
 
 ORCA_RETRY_S = 5.0
 
@@ -53,16 +59,19 @@ _WATCH_END_BY_STATUS = {
 
 
 class LoadListener(Protocol):
-    """Receives the loads. `LoadWatch` calls all methods on the loop."""
+    """The callbacks through which `LoadWatch` delivers load reports and failures.
+
+    `LoadWatch` calls all methods on the loop.
+    """
 
     def on_load_requested(self, registration: Registration) -> None:
         """Handle the start of a call of `ReportLoad`."""
 
     def on_load_reported(self, registration: Registration, report: LoadReport) -> None:
-        """Handle an answer to `ReportLoad`, or an unchanged report that the watch has repeated."""
+        """Handle an answer to `ReportLoad`, or an unchanged report that the `WatchLoad` stream has repeated."""
 
     def on_load_pushed(self, registration: Registration, report: LoadReport) -> None:
-        """Handle the first or a changed report of the watch."""
+        """Handle the first report, or a changed report, on a `WatchLoad` stream."""
 
     def on_load_failed(self, registration: Registration, reason: str) -> None:
         """Handle a call of `ReportLoad` that failed or was not answered in time."""
@@ -74,12 +83,15 @@ class LoadListener(Protocol):
         """Handle a server that is alive, but does not report its load."""
 
     def on_orca_reported(self, registration: Registration, load: OrcaLoad | None) -> None:
-        """Handle an ORCA report of a server that reports no load otherwise; None: its stream has ended."""
+        """Handle an ORCA load report, or None when its stream ends, from a server with no other load reports."""
 
 
 @dataclass(slots=True, kw_only=True)
 class _LoadConnection:
-    """A connection to one or more locations. They share the stub, because a stub needs much memory."""
+    """The gRPC channel and load-reporting stub that the locations of one server share.
+
+    They share the stub because a stub needs much memory.
+    """
 
     channel: grpc.aio.Channel
     stub: load_reporting_pb2_grpc.LoadReportingGrpcAsyncStub
@@ -88,7 +100,7 @@ class _LoadConnection:
 
 @dataclass(slots=True, kw_only=True)
 class _OpenCalls:
-    """The open calls to one location."""
+    """The running RPCs with which the balancer gets the load of one location."""
 
     server: _LoadConnection
     request: load_reporting_pb2.LoadReportRequest
@@ -105,7 +117,10 @@ class _OpenCalls:
 
 
 class LoadWatch:
-    """Follows the load of any number of locations. Call all methods on the loop."""
+    """Monitors the load of any number of locations.
+
+    Call all methods on the loop.
+    """
 
     def __init__(
         self,
@@ -115,7 +130,7 @@ class LoadWatch:
         listener: LoadListener,
         is_server_responsive: Callable[[Registration, float], Coroutine[Any, Any, bool]] | None = None,
     ) -> None:
-        """Start without locations.
+        """Create a load monitor that has no locations yet.
 
         Args:
             loop: Runs all calls.
@@ -134,7 +149,10 @@ class LoadWatch:
         self._timer: asyncio.TimerHandle | None = None
 
     def start(self, registration: Registration, channel: grpc.aio.Channel, *, is_watchable: bool = True) -> None:
-        """Get the load of this location now, and follow it; only by `ReportLoad` if it is not watchable."""
+        """Get a location's load now, and keep monitoring it.
+
+        A location that is not watchable is only polled with `ReportLoad`.
+        """
         self.stop(registration)
         location = registration.location
         if (server := self._servers.get(channel)) is None:
@@ -149,7 +167,7 @@ class LoadWatch:
         self._perform_effects(self._schedule.start(registration, is_watchable=is_watchable, now=self._loop.time()))
 
     def stop(self, registration: Registration) -> None:
-        """Stop following this location and cancel its open calls; no effect if it is unknown."""
+        """Stop monitoring a location's load and cancel its open calls, if the location is known."""
         calls = self._calls.pop(registration, None)
         if calls is None:
             return
@@ -168,7 +186,7 @@ class LoadWatch:
         self._schedule.on_hand_out(registration, now=self._loop.time())
 
     def close(self) -> None:
-        """Stop following all locations."""
+        """Stop monitoring the load of all locations."""
         for registration in list(self._calls):
             self.stop(registration)
         if self._timer is not None:

@@ -1,4 +1,4 @@
-"""How the balancer's gRPC server runs its methods: quick ones on gRPC's own thread, streams on threads of their own.
+"""Runs the balancer's quick RPC methods on gRPC's own thread, and each stream on a separate thread.
 
 gRPC's synchronous server has one thread that receives all events. It passes each call to a pool, where a thread waits
 for the request's message and answers. These switches between threads take several times as long as a quick answer.
@@ -26,7 +26,7 @@ _UNDECODABLE: Final = object()
 log = logging.getLogger(__name__)
 
 RequestGate = Callable[[Callable[[], None], Any], None]
-"""A function that decides when a request is answered.
+"""A callback that decides when a gRPC request is answered.
 
 It gets the function that answers, and the request if it is known by then. It runs that function at once, or later on
 any thread, and must not block.
@@ -67,7 +67,10 @@ def _load_grpc_internals() -> _GrpcInternals | None:
 _GRPC_INTERNALS = _load_grpc_internals()
 
 _GRPC_SUBMIT_ARGUMENT_COUNT = 7
-"""The number of arguments that gRPC submits with a function: another function, and its six arguments."""
+"""The number of arguments that gRPC's server passes to its thread pool with each call.
+
+They are another function, and its six arguments.
+"""
 
 
 class InlineExecutor(ThreadPoolExecutor):
@@ -80,12 +83,18 @@ class InlineExecutor(ThreadPoolExecutor):
     """
 
     def __init__(self, gate: RequestGate | None = None) -> None:
-        """Start no thread. A request passes the gate before its method runs."""
+        """Create the executor without starting a thread.
+
+        `gate` decides when the method of each request runs.
+        """
         super().__init__(thread_name_prefix="answer")
         self._gate = gate
 
     def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
-        """Ask for the message of a call. `fn` runs the first of the other arguments in the call's context."""
+        """Start receiving a call's request, and run its handler on gRPC's thread when the request arrives.
+
+        `fn` runs the first of the other arguments in the call's context.
+        """
         if (grpc_own := _GRPC_INTERNALS) is None or len(args) != _GRPC_SUBMIT_ARGUMENT_COUNT:
             self._run_through_gate(lambda: super(InlineExecutor, self).submit(fn, *args, **kwargs), None)
             return _DONE_FUTURE
@@ -137,27 +146,36 @@ class ThreadPerCallExecutor(ThreadPoolExecutor):
 
 
 class MethodBehavior:
-    """A method's function. gRPC finds by its attributes how to run it; a bound method cannot have any."""
+    """Wraps an RPC handler with the attributes that tell gRPC on which threads to run it.
+
+    A bound method cannot have such attributes.
+    """
 
     def __init__(self, function: Callable[..., Any], threads: ThreadPoolExecutor, *, pushes: bool = False) -> None:
-        """Run a function on these threads. One that `pushes` gets a third argument, which sends a response."""
+        """Wrap an RPC handler that is to run on the given thread pool.
+
+        With `pushes`, the handler gets a third argument, which sends a response.
+        """
         self._function = function
         self.experimental_thread_pool = threads
         self.experimental_non_blocking = pushes
 
     def __call__(self, *arguments: Any) -> Any:
-        """Call the function."""
+        """Call the wrapped RPC handler."""
         return self._function(*arguments)
 
 
 def add_methods(server: grpc.Server, service: str, handlers: dict[str, grpc.RpcMethodHandler[Any, Any]]) -> None:
-    """Add a service to a server, like generated code."""
+    """Register a service's RPC handlers with a gRPC server, as generated code does."""
     server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(service, handlers),))
     server.add_registered_method_handlers(service, handlers)
 
 
 def make_safe_decoder(decode: Callable[[bytes], Any]) -> Callable[[bytes], Any]:
-    """Return a decoder that never fails. gRPC would answer INTERNAL, and log a traceback for each such request."""
+    """Wrap a request decoder so that it returns a placeholder instead of raising an error.
+
+    Otherwise gRPC would answer INTERNAL, and log a traceback for each such request.
+    """
 
     def decode_or_flag(raw: bytes) -> Any:
         try:

@@ -35,7 +35,7 @@ CONFIG_KEY: Final = "loadBalancerConfig.ranking"
 LEAST_LOADED: Final = "least_loaded"
 ORIGINAL: Final = "original"
 BUILT_IN_RANKINGS: Final = (LEAST_LOADED, ORIGINAL)
-"""The built-in rankings. Entry points cannot use these names."""
+"""The names of the built-in rankings, which entry points cannot use."""
 
 _TEST_CANDIDATES: Final = tuple(
     Candidate(
@@ -44,20 +44,20 @@ _TEST_CANDIDATES: Final = tuple(
     )
     for host, port, requests, rate in (("a", 1, 9, 0.1), ("b", 1, 5, None), ("c", 1, 2, 0.5), ("c", 2, 2, 0.5))
 )
-"""The candidates that expose a ranking that is not a total order.
+"""Sample locations with which a user's ranking is tested for being a total order.
 
 The first three form a cycle if a ranking compares rates where both have one, and requests otherwise. The last two have
 equal loads, and a ranking must decide between them, too.
 """
 
 NO_MODULE_EXIT_CODE = 3
-"""The exit code of the checking process if the ranking's module does not exist."""
+"""The exit code of the process that tests a ranking, if the ranking's module does not exist."""
 
 _log = logging.getLogger(__name__)
 
 
 def load_ranking(name: str, *, recently_used_timeout_s: float, seed: int = 0) -> Ranking:
-    """Return the ranking of this name, after trying out a user's class.
+    """Return the location ranking with the given name, after testing it if it is a user's class.
 
     Args:
         name: `least_loaded`, `original`, an entry point of the group `quaestor_actors.rankings`, or
@@ -190,7 +190,7 @@ def _build_config_error(message: str, *, may_pass: bool = False) -> ConfigError:
 
 
 def main(arguments: list[str]) -> int:
-    """Try out the ranking that the only argument names; return 0 if it is usable.
+    """Test the ranking that the only argument names, and return the exit code 0 if it is usable.
 
     Otherwise write the reason to standard error. Return `NO_MODULE_EXIT_CODE` if the reason may be temporary, like a
     disk that is mounted late, else 1.

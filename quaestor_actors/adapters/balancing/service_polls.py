@@ -1,4 +1,7 @@
-"""Answers `PollService`: holds the requests of clients that choose by themselves, until their service changes."""
+"""Answers the long-polling `PollService` RPC, whose clients choose among the locations themselves.
+
+A request is held until its service changes.
+"""
 
 from __future__ import annotations
 
@@ -17,13 +20,15 @@ from quaestor_actors.rpc.service_discovery_pb2 import PollServiceRequest, PollSe
 
 HOLD_S = 1.0
 QUIET_HOLD_S = 3.0
-"""The longest wait of a request for a service of which nobody needs current loads; else it is `HOLD_S`.
+"""The maximum seconds that a long poll is held if clients need no current loads of the service.
+
+For other services the maximum is `HOLD_S`.
 
 The next request brings the client's next report. Each request costs a Python client as much as several calls.
 """
 
 RESPONSE_CACHE_S = 0.05
-"""The seconds for which the loads in a response are good enough for other clients."""
+"""The seconds for which a `PollService` response is cached and reused for other clients."""
 
 Reply = Callable[[bytes], None]
 
@@ -35,7 +40,10 @@ class _CachedPollResponse(NamedTuple):
 
 
 class ServicePolls:
-    """The `PollService` requests that wait for a change. Call all methods on the loop."""
+    """Holds `PollService` requests until their service changes or they time out.
+
+    Call all methods on the loop.
+    """
 
     def __init__(
         self,
@@ -46,19 +54,25 @@ class ServicePolls:
         on_report: Callable[[ClientReport], None],
         has_own_ranking: bool,
     ) -> None:
-        """Start without requests. `on_report` gets the calls in each one."""
+        """Start without waiting requests.
+
+        `on_report` gets the report of calls that each request carries.
+        """
         self._spec = spec
         self._view = view
         self._traffic = traffic
         self._on_report = on_report
         self._has_own_ranking = has_own_ranking
         self._waiting_replies: dict[ServiceKey, dict[Reply, tuple[str, asyncio.TimerHandle]]] = {}
-        """The waiting replies by service, each with the version that its client has, and its timer."""
+        """The reply callbacks of the waiting long polls, by service.
+
+        Each has the version that its client has, and its timer.
+        """
         self._responses: dict[ServiceKey, _CachedPollResponse] = {}
         self._changed_services: set[ServiceKey] = set()
 
     def handle_poll(self, request: PollServiceRequest, reply: Reply) -> None:
-        """Pass on the client's report, and reply when there is something new."""
+        """Pass on the call counts in a long poll, and reply when the service has changed or the poll times out."""
         service = request.scope, request.service_name
         if request.client_id:
             self._on_report(self._read_report(request))
@@ -69,7 +83,10 @@ class ServicePolls:
         self._waiting_replies.setdefault(service, {})[reply] = request.version, timer
 
     def refresh(self, services: Iterable[ServiceKey]) -> None:
-        """Check services that may have changed, when the current event has been handled."""
+        """Schedule replies to the long polls for services that may have changed.
+
+        The services are checked when the current event has been handled.
+        """
         for service in services:
             self._responses.pop(service, None)
             if service in self._waiting_replies:
@@ -78,7 +95,7 @@ class ServicePolls:
                 self._changed_services.add(service)
 
     def release_all(self) -> None:
-        """Reply to all requests, so that none delays a stop."""
+        """Reply to all waiting long polls, so that none of them delays a stop."""
         for service, replies in list(self._waiting_replies.items()):
             for reply in list(replies):
                 self._release_poll(service, reply)

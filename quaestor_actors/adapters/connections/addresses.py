@@ -1,4 +1,4 @@
-"""The IP addresses of locations, for protocols that take no host names: EDS of xDS, and DNS itself."""
+"""Resolves the host names of locations, for protocols that need IP addresses: xDS endpoints and DNS."""
 
 from __future__ import annotations
 
@@ -13,16 +13,25 @@ from quaestor_actors.adapters.connections.server_connection import to_printable_
 from quaestor_actors.adapters.connections.tcp import describe_connection_error, open_tcp_connection, resolve_host_name
 
 ADDRESS_TTL_S = 30.0
-"""The seconds for which an address is fresh. The next request then gets it once more, and starts a lookup."""
+"""The seconds for which a resolved IP address is cached as fresh.
+
+The next request then gets the address once more, and starts a lookup.
+"""
 
 FAILED_LOOKUP_TTL_S = 1.0
 """The seconds after which a name without a usable address is looked up again."""
 
 FORGET_UNUSED_AFTER_S = 600.0
-"""The seconds without a lookup after which an address is dropped. Members keep taking new free ports."""
+"""The seconds without a lookup after which an address is dropped from the cache.
+
+Members keep taking new free ports.
+"""
 
 MAX_CONCURRENT_LOOKUPS = 32
-"""The most lookups at the same time. Each may take a thread, which a dead name service blocks for long."""
+"""The maximum number of host name lookups that run at the same time.
+
+Each may take a thread, which a dead name service blocks for long.
+"""
 
 CONNECT_TIMEOUT_S = 1.0
 """The connect timeout for each address of a name that has several."""
@@ -34,12 +43,12 @@ _HostAndPort = tuple[str, int]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _LookupResult:
-    """The result of one lookup."""
+    """The result of one lookup of a host name."""
 
     address: str = ""
-    """The IP address; empty: there is none."""
+    """The IP address that was found, or empty if there is none."""
     failure: str = ""
-    """The reason why there is no new address."""
+    """The reason why the lookup has failed, or empty if it has succeeded."""
     ended_at: float
 
     def is_stale(self, now: float) -> bool:
@@ -48,10 +57,13 @@ class _LookupResult:
 
 
 class AddressResolver:
-    """Finds and remembers the address at which a server answers. Belongs to one asyncio loop."""
+    """Resolves and caches the IP address at which a server answers.
+
+    It belongs to one asyncio loop.
+    """
 
     def __init__(self) -> None:
-        """Begin without addresses."""
+        """Create a resolver with an empty cache."""
         self._results: dict[_HostAndPort, _LookupResult] = {}
         """The result of the last lookup of each server, oldest first."""
         self._lookup_tasks: dict[_HostAndPort, asyncio.Task[_LookupResult]] = {}
@@ -60,12 +72,12 @@ class AddressResolver:
     async def resolve(self, host_name: str, port: int) -> str:
         """Return the IP address of a location as a literal.
 
-        A name with several addresses gets the first one on which the port accepts a connection. Only the first question
+        A name with several addresses gets the first one on which the port accepts a connection. Only the first request
         about a location waits for the name service. Later ones get the last address at once, also if the name service
         fails meanwhile.
 
         Raises:
-            OSError: There is no usable address; its text is the reason. The next question after a second tries again.
+            OSError: There is no usable address; its text is the reason. The next request after a second tries again.
         """
         if address := self.resolve_cached(host_name, port):
             return address
@@ -89,7 +101,10 @@ class AddressResolver:
         return None if result is None else result.address or None
 
     def forget(self, host_name: str, port: int) -> None:
-        """Make the next request wait for a new lookup. Call this for a lost server: it may come back elsewhere."""
+        """Drop a server's cached address, so that the next request waits for a new lookup.
+
+        Call this for a lost server, which may come back elsewhere.
+        """
         self._results.pop((host_name, port), None)
         self._lookup_tasks.pop((host_name, port), None)
 

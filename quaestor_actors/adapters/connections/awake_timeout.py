@@ -11,10 +11,10 @@ from types import TracebackType
 from typing import Self
 
 SLEEP_SLICES = 4
-"""The number of slices into which a sleep is split."""
+"""The number of short sleeps into which a sleep is split, to notice when the process was suspended."""
 
 SLICE_TOLERANCE_S = 0.1
-"""The seconds by which a slice may exceed twice its length. After a longer one, the process was not running."""
+"""The seconds beyond twice its length that a short sleep may take before it counts as a suspension."""
 
 
 async def sleep_awake(seconds: float) -> None:
@@ -31,7 +31,7 @@ class AwakeTimeout:
     """Like `asyncio.timeout`, but counts only the time in which this process was running."""
 
     def __init__(self, seconds: float) -> None:
-        """Set the timeout; it starts with the block."""
+        """Store the timeout's length, which starts to run when the `async with` block is entered."""
         self._seconds = seconds
         self._timeout = asyncio.timeout(None)
         self._countdown_task: asyncio.Task[None] | None = None
@@ -51,7 +51,7 @@ class AwakeTimeout:
         await self._timeout.__aexit__(kind, error, trace)
 
     def end(self) -> None:
-        """End the timeout; the rest of the block may take any time."""
+        """Cancel the timeout, so that the rest of the block may take any time."""
         if self._countdown_task is not None:
             self._countdown_task.cancel()
             self._countdown_task = None

@@ -1,4 +1,6 @@
-"""Certificates for connections between hosts that share a cookie: the cookie alone makes them, so nobody issues any.
+"""Derives TLS certificates for connections between hosts from the cookie that they share.
+
+The cookie alone makes them, so nobody has to issue any.
 
 Each host derives the same CA from the cookie, and has it sign a certificate with a key of its own. Only an owner
 of the cookie can make such a certificate. The CA's key is never written down.
@@ -29,19 +31,25 @@ if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric import ec
 
 HOST_NAME = "quaestor"
-"""The name for which each certificate is valid, whatever the address of its host is."""
+"""The host name for which every cookie certificate is valid, whatever its host's address is."""
 TIMEOUT_S = 20.0
 
 _CURVE_ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
-"""The number of points of the curve. A private key is smaller."""
+"""The order of the elliptic curve P-256, which is the upper bound for a private key."""
 _NOT_VALID_BEFORE = datetime(1970, 1, 1, tzinfo=UTC)
 _NOT_VALID_AFTER = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
-"""The date for "no expiry" (RFC 5280, 4.1.2.5). So no clock can be wrong; the cookie alone ends the use."""
+"""The certificate expiry date that means "never expires" (RFC 5280, 4.1.2.5).
+
+So no clock can be wrong, and only a change of the cookie ends the use.
+"""
 _HKDF_INFO = b"quaestor-actors authority between hosts 1"
 
 
 class CookieIdentity(NamedTuple):
-    """A certificate with its key, and the certificate of the CA that has signed it. All are in PEM form."""
+    """A host's TLS certificate and private key, with the certificate of the CA that has signed it.
+
+    All are in PEM form.
+    """
 
     authority: str
     certificate: str
@@ -49,7 +57,7 @@ class CookieIdentity(NamedTuple):
 
 
 def make_identity_in_subprocess(cookie_file: str, addresses: Iterable[str]) -> CookieIdentity:
-    """Have another process make an identity.
+    """Create this host's TLS certificate and key from the cookie, in a subprocess.
 
     Raises:
         OperationError: the cookie cannot be used; the message says why.
@@ -69,7 +77,10 @@ def make_identity_in_subprocess(cookie_file: str, addresses: Iterable[str]) -> C
 
 
 def list_own_addresses() -> set[str]:
-    """Return the addresses of this machine. etcd refuses a peer that connects from one that its certificate lacks."""
+    """Return the IP addresses of this machine, for its certificate.
+
+    etcd refuses a peer that connects from an address that its certificate lacks.
+    """
     import psutil  # noqa: PLC0415 - as in `make_identity`
 
     found = (each for interface in psutil.net_if_addrs().values() for each in interface)
@@ -77,7 +88,7 @@ def list_own_addresses() -> set[str]:
 
 
 def make_identity(cookie: bytes, addresses: Iterable[str]) -> CookieIdentity:
-    """Return a new identity for this host.
+    """Return a new TLS certificate and key for this host, signed by the CA that the cookie determines.
 
     Args:
         cookie: the secret that all hosts share.
@@ -161,7 +172,7 @@ def _build_alternative_names(addresses: Iterable[str]) -> list[x509.GeneralName]
 
 
 def main(cookie_file: str, *addresses: str) -> None:
-    """Print an identity."""
+    """Print a new TLS certificate, its key and the CA's certificate as JSON."""
     cookie = read_cookie(Path(cookie_file), remedy="write one with (umask 077; head -c 32 /dev/urandom > cookie)")
     sys.stdout.write(json.dumps(make_identity(cookie, addresses)._asdict()))
 

@@ -29,7 +29,7 @@ class LoopThread:
     """
 
     def __init__(self, *, name: str, on_crash: Callable[[BaseException], None]) -> None:
-        """Store the settings; `start` starts the thread.
+        """Store the settings, without starting the thread until `start` is called.
 
         Args:
             name: The thread's name.
@@ -61,7 +61,7 @@ class LoopThread:
         running.result()
 
     def stop(self) -> None:
-        """Cancel everything on the loop and end the thread; no effect if it is not running.
+        """Cancel everything on the loop and end the thread, if it is running.
 
         Do not call this on the loop.
 
@@ -76,7 +76,10 @@ class LoopThread:
             raise TimeoutError(f"the thread {self._name} did not end within {STOP_DEADLINE_S:g} s")
 
     def call(self, coroutine: Coroutine[Any, Any, T]) -> Future[T]:
-        """Run a coroutine on the loop, from any other thread. Only the returned future gets its result or error."""
+        """Run a coroutine on the loop from another thread, and return a future for its result or error.
+
+        Only that future gets the error.
+        """
         return asyncio.run_coroutine_threadsafe(coroutine, self._require_loop())
 
     def post(self, callback: Callable[[], None]) -> None:
@@ -84,7 +87,10 @@ class LoopThread:
         self._require_loop().call_soon_threadsafe(callback)
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Run a coroutine as a task. Call this only on the loop. An exception in the task counts as a crash."""
+        """Run a coroutine as a task whose unhandled exception counts as a crash.
+
+        Call this only on the loop.
+        """
         task = self._require_loop().create_task(coroutine)
         self._tasks.add(task)  # The loop itself has only weak references to tasks.
         task.add_done_callback(self._on_task_done)

@@ -1,4 +1,4 @@
-"""Makes a gRPC server listen where a specification says, or tells why it cannot."""
+"""Binds a gRPC server to a host and port, with a clear error message if that fails."""
 
 from __future__ import annotations
 
@@ -57,7 +57,10 @@ def _bind(server: grpc.Server | grpc.aio.Server, address: str, certificate: Serv
 
 
 def _is_certificate_usable(certificate: ServerCertificate) -> bool:
-    """Return whether gRPC can use a certificate. The test uses an abstract socket, which is never taken."""
+    """Return whether gRPC accepts a server certificate.
+
+    The test uses an abstract socket, which is never taken.
+    """
     trial = grpc.server(ThreadPoolExecutor(max_workers=1))
     try:
         trial.add_secure_port(f"unix-abstract:quaestor-{os.urandom(16).hex()}", certificate.create_port_credentials())
@@ -67,7 +70,10 @@ def _is_certificate_usable(certificate: ServerCertificate) -> bool:
 
 
 def _list_bindable_addresses(host_name: str, port: int, *, is_shared: bool) -> tuple[str, ...]:
-    """Return the addresses to listen on, in gRPC's form. gRPC itself only reports "failed to bind"."""
+    """Return the addresses to listen on in gRPC's form, after checking that they can be bound.
+
+    gRPC itself only reports "failed to bind".
+    """
     try:
         resolved = resolve_addresses(host_name)
     except OSError as error:
@@ -83,7 +89,7 @@ def _list_bindable_addresses(host_name: str, port: int, *, is_shared: bool) -> t
 
 
 def _is_bindable(family: int, host: str, *, host_name: str, port: int, is_shared: bool) -> bool:
-    """Return whether this machine has the address."""
+    """Return whether a socket can be bound to the address, or False if this machine does not have it."""
     try:
         try_to_bind(family, host, port, is_shared=is_shared)
     except OSError as error:

@@ -1,4 +1,4 @@
-"""A small HTTP server for the page with the metrics, which is made for each request.
+"""A small HTTP server for the Prometheus metrics page, which is rendered anew for each request.
 
 Clients may be slow, or send anything. So each request has a deadline and a largest size, the number of connections is
 limited, and all of them are on a thread of their own.
@@ -17,21 +17,27 @@ from quaestor_actors.util.ports import describe_taken_port, is_taken
 
 METRICS_PATH = "/metrics"
 REQUEST_DEADLINE_S = 5.0
-"""The seconds allowed from the connection to the last byte of the answer."""
+"""The seconds that an HTTP request may take, from the connection to the last byte of the answer."""
 MAX_CONNECTIONS = 16
-"""The most connections that are open at the same time; the server closes further ones without an answer."""
+"""The maximum number of open connections to the metrics server.
+
+The server closes further connections without an answer.
+"""
 MAX_REQUEST_BYTES = 16_384
 """The size limit of a request in bytes, with all headers."""
 
 PageRenderer = Callable[[], Awaitable[str]]
-"""A function that returns the text of the page, and raises TimeoutError if it takes too long."""
+"""A function that returns the text of the metrics page, or raises TimeoutError if that takes too long."""
 
 
 class MetricsServer:
-    """Answers `GET /metrics`. Call its methods on the loop; only the constructor works on any thread."""
+    """An HTTP server that answers `GET /metrics`.
+
+    Call its methods on the loop; only the constructor works on any thread.
+    """
 
     def __init__(self, *, host: str, port: int, content_type: str, page: PageRenderer) -> None:
-        """Remember the address and the page; `start` begins to listen."""
+        """Store the address and the page renderer, without listening until `start` is called."""
         self._host = host
         self._port = port
         self._content_type = content_type
@@ -59,7 +65,10 @@ class MetricsServer:
             ) from error
 
     async def close(self) -> None:
-        """Stop listening; requests under way end with the loop."""
+        """Stop listening for connections.
+
+        Requests that are under way end with the loop.
+        """
         if self._server is not None:
             self._server.close()
 

@@ -1,4 +1,6 @@
-"""Connections to one process whose port other processes share (SO_REUSEPORT, see socket(7)).
+"""Relays connections to one particular process among several that share a port.
+
+The processes share it with SO_REUSEPORT, see socket(7).
 
 The kernel gives each new connection to one of the processes, and a client cannot choose. So the relay connects again
 and again until the right process has accepted, and then passes on everything. The others see connections that end at
@@ -24,20 +26,23 @@ from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.util.backoff import grow_delay
 
 RECONNECT_DELAY_S = 0.005
-"""The first delay after a connection that has reached another process.
+"""The initial delay before the relay reconnects after it has reached the wrong process.
 
 Later it is a 25th of the time since the first connection, so that the others have little work if the right process
 never accepts.
 """
 
 FIRST_ACCEPT_TIMEOUT_S = 0.02
-"""The seconds that the first connection may wait until a process accepts it.
+"""The seconds that the relay's first connection attempt waits for any process to accept it.
 
 A later one may wait as long as all before it together: the right process may be busy, or another one may hang.
 """
 
 FIRST_POLL_DELAY_S = 0.0005
-"""The delay after the first check whether a connection was accepted. It doubles each time."""
+"""The initial delay between checks of whether a process has accepted the connection.
+
+It doubles each time.
+"""
 
 CHUNK_BYTES = 65_536
 
@@ -45,28 +50,33 @@ _LOOPBACK = frozenset({"localhost", "127.0.0.1", "::1"})
 
 
 class ProcessRelay:
-    """A port that leads to one process alone. Belongs to one asyncio loop.
+    """A TCP proxy that forwards connections to one particular process on a shared port.
+
+    It belongs to one asyncio loop.
 
     Only this machine can use it, at all its addresses. So clients keep the host name of the process, and can verify its
     certificate.
     """
 
     def __init__(self, process: ProcessId, host_name: str, port: int) -> None:
-        """Store the process, its host name, and the port that it shares. The relay is open during its block."""
+        """Store the target process, its host name, and the port that it shares.
+
+        The relay is open during its `async with` block.
+        """
         self.port = 0
-        """The relay's own port."""
+        """The port on which the relay itself listens."""
         self._process = process
         self._host_name = host_name
         self._shared_port = port
         self._listeners: list[ListeningSocket] = []
         """The sockets that listened on the shared port at the last check."""
         self._addresses: list[str] = []
-        """The addresses of the listening sockets that belong to the process."""
+        """The addresses at which the target process listens on the shared port."""
         self._tasks: set[asyncio.Task[None]] = set()
         """The tasks that relay the connections, one for each."""
 
     async def __aenter__(self) -> Self:
-        """Open a free port."""
+        """Start the relay on a free port."""
         is_dual = socket.has_dualstack_ipv6()
         family = socket.AF_INET6 if is_dual else socket.AF_INET
         own = socket.create_server(("", 0), family=family, dualstack_ipv6=is_dual)
@@ -96,11 +106,11 @@ class ProcessRelay:
             await asyncio.wait(self._tasks)
 
     def replace_relay_port(self, text: str) -> str:
-        """Return a text for users with the shared port in place of the relay's own."""
+        """Replace the relay's port by the shared port in a message for users."""
         return text.replace(str(self.port), str(self._shared_port))
 
     async def explain_unreachable(self) -> str | None:
-        """Return why the process cannot be reached; None: it listens on the shared port."""
+        """Return why the target process cannot be reached, or None if it listens on the shared port."""
         try:
             found = list_listening_sockets(self._shared_port)
             if found != self._listeners:
@@ -138,7 +148,10 @@ class ProcessRelay:
                     await asyncio.gather(_forward_stream(reader, server_writer), _forward_stream(server_reader, writer))
 
     async def _connect_to_process(self, client: socket.socket) -> socket.socket | None:
-        """Connect until the process itself accepts; None: it does not listen, or the client has gone."""
+        """Reconnect to the shared port until the target process accepts, and return that connection.
+
+        Return None if the process does not listen, or the client has gone.
+        """
         loop = asyncio.get_running_loop()
         began = loop.time()
         # The first one is that of the client's choice.
@@ -165,7 +178,7 @@ class ProcessRelay:
 
 
 async def _wait_for_accepted_inode(connection: socket.socket) -> int:
-    """Return the inode of the other end as soon as a process has accepted the connection."""
+    """Wait until a process has accepted the connection, and return the inode of that process's socket."""
     delay_s = FIRST_POLL_DELAY_S
     while (inode := find_peer_inode(connection)) is None:
         await asyncio.sleep(delay_s)
@@ -174,7 +187,7 @@ async def _wait_for_accepted_inode(connection: socket.socket) -> int:
 
 
 async def _forward_stream(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Pass on everything that arrives, then the end."""
+    """Copy all data from `reader` to `writer`, and then forward the end of the stream."""
     with suppress(OSError):
         while piece := await reader.read(CHUNK_BYTES):
             writer.write(piece)

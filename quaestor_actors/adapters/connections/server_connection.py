@@ -16,10 +16,16 @@ from quaestor_actors.errors import OperationError
 Credentials = Callable[[], grpc.ChannelCredentials]
 
 ServerTarget = tuple[str, Credentials | None]
-"""An address and its credentials, which are compared by identity."""
+"""A gRPC server's address and the credentials for connecting to it.
+
+The credentials are compared by identity.
+"""
 
 MAX_TIMEOUT_S = 10.0
-"""The longest wait for a connection. gRPC itself gives up after 20 s, which would look like an answer."""
+"""The maximum seconds to wait for a gRPC connection.
+
+gRPC itself gives up after 20 s, which would look like an answer.
+"""
 
 _CHANNEL_OPTIONS = (
     # A connection of its own for each channel, because a shared one would also share its reconnect backoff.
@@ -43,10 +49,16 @@ _BROKEN_CONNECTION_CODES = frozenset(
         grpc.StatusCode.UNKNOWN,
     }
 )
-"""The status codes of calls whose stream or connection ended. The server may be healthy nevertheless."""
+"""The gRPC status codes of calls whose stream or connection has ended.
+
+The server may be healthy nevertheless.
+"""
 
 _UNINFORMATIVE_SUFFIX = re.compile(r"(?:: OK|: Invalid certificate verification context| \(\d+\))$")
-"""The ends of gRPC's texts that say nothing about the cause. Some versions add them."""
+"""The pattern of suffixes in gRPC's error messages that say nothing about the cause.
+
+Some versions add them.
+"""
 
 MAX_DETAIL_LENGTH = 200
 
@@ -66,14 +78,16 @@ def connect(server: ServerTarget) -> grpc.aio.Channel:
 
 
 async def wait_for_connection_state(channel: grpc.aio.Channel) -> grpc.ChannelConnectivity:
-    """Connect, and return the result: `READY` or `TRANSIENT_FAILURE`."""
+    """Connect a gRPC channel, and return the resulting state, `READY` or `TRANSIENT_FAILURE`."""
     while (state := channel.get_state(try_to_connect=True)) not in _SETTLED_STATES:
         await channel.wait_for_state_change(state)
     return state
 
 
 async def call_with_retry(call: Callable[[], Awaitable[T]]) -> T:
-    """Return the answer to a call. It is retried once if its connection ended, which healthy servers do, too.
+    """Make a gRPC call and return its answer, with one retry if the connection ends.
+
+    Healthy servers end connections, too.
 
     Raises:
         grpc.aio.AioRpcError: The call failed.
@@ -87,7 +101,7 @@ async def call_with_retry(call: Callable[[], Awaitable[T]]) -> T:
 
 
 def explain_connection_failure(channel: grpc.aio.Channel, error: grpc.aio.AioRpcError) -> str | None:
-    """Return why the server cannot be connected to, if that is why a call has failed; else None."""
+    """Return why the server cannot be connected to, or None if the call has failed for another reason."""
     if error.code() is not grpc.StatusCode.UNAVAILABLE:
         return None
     if channel.get_state() is not grpc.ChannelConnectivity.TRANSIENT_FAILURE:
@@ -126,32 +140,41 @@ async def is_server_responsive(server: ServerTarget, *, timeout_s: float) -> boo
 
 
 def to_printable_line(details: str | None, *, max_length: int = MAX_DETAIL_LENGTH) -> str:
-    """Return a peer's text, which may contain anything, as one printable line cut at `max_length` characters."""
+    """Return untrusted text from a server as one printable line of at most `max_length` characters.
+
+    A text that was cut gets `...` after them.
+    """
     text = details or "no reason given"
     printable = "".join(character if character.isprintable() else " " for character in text[:max_length])
     return printable if len(text) <= max_length else f"{printable}..."
 
 
 class ConnectLimit:
-    """Limits how many services may connect at the same time; the others wait in a queue.
+    """Limits how many services may connect at the same time, and queues the others.
 
     It belongs to one asyncio loop.
     """
 
     def __init__(self, limit: int) -> None:
-        """Set the limit. A request above the limit has to wait until it is alone."""
+        """Set the number of services that may connect at the same time.
+
+        A request above the limit has to wait until it is alone.
+        """
         self._limit = limit
         self._connecting_count = 0
         self._waiters: deque[tuple[int, asyncio.Future[None]]] = deque()
         self._pacing_lock = asyncio.Lock()
 
     async def wait_for_tick(self) -> None:
-        """Let one caller through at a time. Between two of them, the loop runs everything else that is ready."""
+        """Let one caller through per iteration of the event loop, so that other ready tasks run in between."""
         async with self._pacing_lock:
             await asyncio.sleep(0)
 
     async def acquire(self, size: int) -> None:
-        """Wait until `size` fits below the limit. `release` must follow, unless this is cancelled."""
+        """Wait until `size` more services may connect without exceeding the limit.
+
+        `release` must follow, unless this is cancelled.
+        """
         if not self._waiters and self._fits_under_limit(size):
             self._connecting_count += size
             return
@@ -166,7 +189,7 @@ class ConnectLimit:
             raise
 
     def release(self, size: int) -> None:
-        """Release `size` and admit the next waiters."""
+        """Record that `size` services have finished connecting, and admit the next waiting callers."""
         self._connecting_count -= size
         while self._waiters:
             size, admission = self._waiters[0]

@@ -1,4 +1,7 @@
-"""TCP connections for health checks: to the first address of a name that accepts, and never to themselves."""
+"""Opens TCP connections for health checks, trying each address of a host name in turn.
+
+A socket that has connected to itself does not count as a connection.
+"""
 
 from __future__ import annotations
 
@@ -17,17 +20,20 @@ from quaestor_actors.adapters.connections.server_connection import to_printable_
 from quaestor_actors.util.ports import resolve_addresses
 
 _LOOKUP_WAIT_S = 0.1
-"""The seconds for which a lookup may delay a connection to a name that was found before."""
+"""The seconds to wait for a fresh lookup of a host name before its cached addresses are used."""
 
 LINE_LIMIT = 8_192
-"""The longest line that a reader of these connections accepts, in bytes; a peer may send anything."""
+"""The maximum length in bytes of a line that is read from a TCP connection.
+
+The other side may send anything.
+"""
 
 
 @asynccontextmanager
 async def open_tcp_connection(
     host_name: str, port: int, *, tls: ssl.SSLContext | None = None
 ) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
-    """Connect to the first address of a name that accepts, and disconnect at the end of the block.
+    """Open a TCP connection for an `async with` block, to the first address of the host that accepts it.
 
     Raises:
         OSError: The name is unknown, or no address accepts. Then it is the error of the first address.
@@ -41,7 +47,7 @@ async def open_tcp_connection(
 
 
 def is_connected_to_itself(writer: asyncio.StreamWriter) -> bool:
-    """Return whether a connection is its own peer.
+    """Return whether a TCP socket has connected to itself instead of to a server.
 
     If no server listens on a port in the ephemeral range, the kernel may give a client that same port as its own. TCP's
     simultaneous open (RFC 9293, section 3.5) then connects it to itself.
@@ -91,7 +97,10 @@ async def resolve_host_name(host_name: str) -> list[tuple[int, str]]:
 
 
 class _HostNameCache:
-    """The lookups of one host name. While the name service does not answer, its last answer counts."""
+    """The cached addresses of one host name, and its running lookup.
+
+    While the name service does not answer, its last answer counts.
+    """
 
     def __init__(self) -> None:
         self.addresses: list[tuple[int, str]] = []
@@ -99,7 +108,7 @@ class _HostNameCache:
         self._lookup: Future[None] | None = None
 
     def look_up(self, host_name: str) -> Future[None]:
-        """Return the lookup that is under way, or begin one."""
+        """Return the future of the host name's running lookup, after starting one if none is running."""
         if self._lookup is None or self._lookup.done():
             self._lookup, self.lookup_started_at = Future(), time.monotonic()
             self._lookup.set_running_or_notify_cancel()
@@ -132,7 +141,7 @@ def _build_os_error(number: int) -> OSError:
 
 
 def describe_connection_error(error: OSError) -> str:
-    """Return why a connection could not be made, or broke, for users."""
+    """Return a message for users that says why a connection has failed or broken."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return to_printable_line(f"the certificate is not accepted: {error.verify_message}")
     if isinstance(error, ssl.SSLError):

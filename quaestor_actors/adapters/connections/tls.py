@@ -1,4 +1,6 @@
-"""TLS credentials for gRPC from PEM files and the system's trusted roots. A named file must be usable.
+"""Loads TLS credentials from PEM files and the system's trusted root certificates.
+
+A file that is named must be usable.
 
 Files may be replaced while they are in use. A server uses the new ones for the next connection that it accepts, a
 client for the next one that it opens. Open connections continue.
@@ -41,7 +43,10 @@ if TYPE_CHECKING:
 # which servers of another protocol do not need.
 
 FILE_CHECK_INTERVAL_S = 1.0
-"""The least seconds between two checks for new files. A server checks only when a client connects."""
+"""The minimum seconds between two checks for changed certificate files.
+
+A server checks only when a client connects.
+"""
 
 CERTIFICATE_SWAP_DELAY_S = 0.5
 """The time in which a port accepts no new connection before its certificate is replaced.
@@ -50,7 +55,10 @@ A connection that has just begun needs microseconds. The rest is for an overload
 """
 
 _CREDENTIALS_CACHE_SIZE = 32
-"""The number of different client credentials in the cache. Making one means parsing the trusted roots."""
+"""The number of different client credentials that are cached.
+
+Making one means parsing the trusted roots.
+"""
 
 _OWN_DESCRIPTORS = ("/dev/fd/", "/proc/self/fd/", "/dev/stdin")
 _SERVER_KEYS = ("certificate", "privateKeyFile", "caCertificateFile")
@@ -60,7 +68,7 @@ _log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _TlsFiles:
-    """The files of one side of a connection.
+    """The paths of the certificate, the private key and the trusted roots of a TLS client or server.
 
     `key` is None without a certificate, or if the certificate file has the key.
     """
@@ -68,17 +76,17 @@ class _TlsFiles:
     certificate: str | None = None
     key: str | None = None
     roots: str | None = None
-    """The file with the trusted roots; None: the roots that gRPC itself trusts."""
+    """The file with the trusted root certificates, or None for the roots that gRPC itself trusts."""
 
     def read_signature(self) -> tuple[FileSignature, ...]:
-        """Return the signature of the files, which differs after each change."""
+        """Return a fingerprint of the TLS files that differs after each change to them."""
         return tuple(
             read_file_signature(Path(path)) for path in (self.certificate, self.key, self.roots) if path is not None
         )
 
 
 class _UnusableTlsFileError(Exception):
-    """A file is unusable."""
+    """A certificate, key or CA file cannot be used."""
 
     def __init__(self, file: str, message: str, *, setting_index: int) -> None:
         """Store the file, the reason, and the file's index in `_SERVER_KEYS`."""
@@ -128,7 +136,9 @@ def load_channel_credentials(
     client_certificate: str | None = None,
     client_private_key_file: str | None = None,
 ) -> grpc.ChannelCredentials:
-    """Return credentials from the current files. Call this for each new connection.
+    """Return gRPC client credentials from the current content of the TLS files.
+
+    Call this for each new connection.
 
     It checks whether the files have changed, and reads them only then.
 
@@ -150,7 +160,9 @@ def load_client_context(
     client_certificate: str | None = None,
     client_private_key_file: str | None = None,
 ) -> ssl.SSLContext:
-    """Return the same as `load_channel_credentials`, for connections without gRPC.
+    """Return an `SSLContext` for a client without gRPC, from the current content of the TLS files.
+
+    The arguments are those of `load_channel_credentials`.
 
     Raises:
         OperationError: As in `load_channel_credentials`.
@@ -160,7 +172,9 @@ def load_client_context(
 
 
 def load_server_context(certificate: str, key: str) -> ssl.SSLContext:
-    """Return the context of a server without gRPC. A new connection gets the certificate that the files have then.
+    """Return an `SSLContext` for a server without gRPC, which reloads its certificate when the files change.
+
+    A new connection gets the certificate that the files have then.
 
     Args:
         certificate: PEM file with the chain.
@@ -184,14 +198,14 @@ def load_server_context(certificate: str, key: str) -> ssl.SSLContext:
 
 
 class ServerCertificate:
-    """The certificate of a server. It reads changed files without a restart.
+    """A gRPC server's TLS certificate, which is reloaded without a restart when its files change.
 
     If the new files are unusable, it logs that once and keeps the previous ones. It works for `grpc.aio.server` and
     `grpc.server`.
     """
 
     def __init__(self, certificate: str, key: str, *, roots: str | None, clock: Callable[[], float]) -> None:
-        """Read the files.
+        """Read the certificate, key and CA files.
 
         Args:
             certificate: PEM file with the chain.
@@ -215,11 +229,11 @@ class ServerCertificate:
             raise _build_config_error(error.file, _SERVER_KEYS[error.setting_index], error.message) from error
 
     def __str__(self) -> str:
-        """Name the files, for users."""
+        """Return a description of the certificate and key files for users."""
         return f"the certificate in {self._certificate} with the key in {self._files.key}"
 
     def create_port_credentials(self) -> grpc.ServerCredentials:
-        """Return credentials for one port.
+        """Return new gRPC server credentials for one listening port.
 
         Each port needs its own, because gRPC must get each change once for each port.
         """
@@ -233,7 +247,7 @@ class ServerCertificate:
         )
 
     def get_latest_configuration(self) -> grpc.ServerCertificateConfiguration:
-        """Return the configuration from the last check of the files; it is a new object after a change.
+        """Return the current gRPC certificate configuration, which is a new object after the files change.
 
         Thread-safe; does not raise.
         """
@@ -268,7 +282,9 @@ class ServerCertificate:
 
 
 class _PortCertificate:
-    """The certificate of one port. gRPC calls it on its own threads, one at a time, for each new connection.
+    """The callback through which gRPC fetches a renewed certificate for one port.
+
+    gRPC calls it on its own threads, one at a time, for each new connection.
 
     When gRPC gets a new certificate, it frees the previous one, even if another of its threads is about to begin a
     connection with it. Then the process crashes (https://github.com/grpc/grpc/issues/36693). So gRPC gets each
@@ -280,7 +296,10 @@ class _PortCertificate:
         self.configuration_in_use = certificate.get_latest_configuration()
 
     def __call__(self) -> grpc.ServerCertificateConfiguration | None:
-        """Return a configuration that is new, or None if there is none. Does not raise."""
+        """Return the certificate configuration if it has changed since the last call, else None.
+
+        This does not raise.
+        """
         latest = self._certificate.get_latest_configuration()
         if latest is self.configuration_in_use:
             return None
@@ -332,7 +351,10 @@ def _build_client_context(files: _TlsFiles, _signature: tuple[FileSignature, ...
 
 
 def _add_certificate_to_context(identity: bytes, context: ssl.SSLContext) -> None:
-    """Add a certificate to a context. The context reads only files, so this uses a file in memory."""
+    """Load a PEM certificate and key into an `SSLContext`.
+
+    The context reads only files, so this uses a file in memory.
+    """
     descriptor = system_calls.memfd_create("identity")
     try:
         with open(descriptor, "wb", closefd=False) as stream:
@@ -349,10 +371,10 @@ def _collect_client_files(ca: str | None, certificate: str | None, key: str | No
 
 
 def _read_key_and_chain(file: str, key_file: str | None) -> tuple[bytes, bytes]:
-    """Return the private key and the chain in gRPC's form.
+    """Read a private key and its certificate chain, and return both in the form that gRPC needs.
 
     Raises:
-        _UnusableError: One of them is unusable, or they do not belong together.
+        _UnusableTlsFileError: One of them is unusable, or they do not belong together.
     """
     from quaestor_actors.util.pem import UnusablePemError, parse_certified_key  # noqa: PLC0415
 

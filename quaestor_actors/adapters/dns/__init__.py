@@ -1,1 +1,1 @@
-"""The balancer's DNS server, for clients that speak no gRPC."""
+"""The balancer's DNS server, for clients that do not use gRPC."""

@@ -1,4 +1,7 @@
-"""Answers DNS messages from the balancer's view. dnspython reads and writes them."""
+"""Answers DNS queries with the locations that the balancer knows.
+
+dnspython reads and writes the messages.
+"""
 
 from __future__ import annotations
 
@@ -37,18 +40,24 @@ from quaestor_actors.core.dns.names import (
 from quaestor_actors.core.location import Location, Registration
 
 TTL_S = 0
-"""The time to live of all records. No resolver may keep an answer.
+"""The time to live of all DNS records, which is zero so that no resolver caches an answer.
 
 So the next client gets the location that is the best one then, and none that has died.
 """
 
 MAX_UDP_BYTES = 1232
-"""The longest answer by UDP. It fits into one packet on all usual networks: dnsflagday.net/2020."""
+"""The maximum size of a DNS answer over UDP, in bytes.
+
+It fits into one packet on all usual networks: dnsflagday.net/2020.
+"""
 
 MAX_TCP_BYTES = 65_535
 
 FIRST_VIEW_TIMEOUT_S = 2.0
-"""The longest time that a question waits for the balancer's first view. Resolvers ask again after 5 s."""
+"""The maximum seconds that a DNS query waits for a new balancer to finish checking all locations.
+
+Resolvers ask again after 5 s.
+"""
 
 LOOKUP_TIMEOUT_S = 2.0
 """The longest time that an answer waits for the addresses of host names."""
@@ -61,7 +70,7 @@ _Address = IPv4Address | IPv6Address
 
 
 class DnsLocationSource(Protocol):
-    """The balancer, as far as the DNS server needs it."""
+    """The interface through which the DNS server gets locations from the balancer."""
 
     @property
     def view(self) -> LiveView:
@@ -74,7 +83,7 @@ class DnsLocationSource(Protocol):
         ...
 
     def discover_top(self, *, scope: str, service_name: str, max_count: int) -> tuple[Location, ...]:
-        """Return the best locations, and count each as a request."""
+        """Return a service's best locations, and count each of them as a hand-out."""
         ...
 
 
@@ -86,12 +95,15 @@ class _ResolvedChoice(NamedTuple):
 
 
 class DnsResponder:
-    """Answers DNS questions. Belongs to the balancer's loop."""
+    """Builds the answers to DNS queries for services.
+
+    It belongs to the balancer's loop.
+    """
 
     def __init__(
         self, discovery: DnsLocationSource, *, non_grpc_servers: Container[Registration], domain: str, host: _Address
     ) -> None:
-        """Store the sources of the answers.
+        """Store the balancer, the domain and the address from which DNS answers are built.
 
         Args:
             discovery: The balancer.
@@ -110,15 +122,15 @@ class DnsResponder:
         self._ns_record = _build_record(self._domain, "NS", server)
 
     def open(self) -> None:
-        """Answer the waiting questions, and all new ones at once: the first view is complete."""
+        """Answer the waiting DNS queries and all new ones, now that all locations have been checked once."""
         self._has_view.set()
 
     def has_address(self, location: Location) -> bool:
-        """Return whether answers can name a location now. If not, a lookup begins."""
+        """Return whether a location's IP address is known, and start a lookup if it is not."""
         return self._get_cached_address(location) is not None
 
     async def answer(self, question: bytes, *, is_udp: bool) -> bytes | None:
-        """Return the answer to a message; None: it deserves none."""
+        """Return the response to a DNS message, or None if the message must not be answered."""
         try:
             return await self._build_answer(question, is_udp=is_udp)
         except Exception:  # noqa: BLE001
@@ -213,9 +225,9 @@ class DnsResponder:
             response.additional += _build_address_records(server, [address])
 
     async def _resolve_choices(self, choices: Sequence[WeightedLocation]) -> tuple[list[_ResolvedChoice], str]:
-        """Return the locations with an address; without any, why one has none.
+        """Return the locations whose IP address is known, and an error message if none is.
 
-        Only the first questions about a service wait for the name service, and a single bad name delays no other.
+        Only the first queries about a service wait for the name service, and a single bad name delays no other.
         """
         places = self._resolve_choices_from_cache(choices)
         if places or not choices:
@@ -232,7 +244,7 @@ class DnsResponder:
         return None if address is None else _parse_address(address)
 
     async def _wait_for_addresses(self, locations: Sequence[Location]) -> str:
-        """Wait for the addresses of locations, but not for long. Return why one has none."""
+        """Wait a limited time for the IP addresses of locations, and return the reason if a lookup fails."""
         lookups = (self._addresses.resolve(location.host_name, location.port) for location in locations)
         try:
             async with asyncio.timeout(LOOKUP_TIMEOUT_S):
@@ -244,7 +256,9 @@ class DnsResponder:
 
 
 def _to_wire(response: dns.message.Message, longest: int) -> bytes:
-    """Return a response with the records that fit. Of too many SRV records, these are the same ones each time.
+    """Serialize a DNS response, truncated to the records that fit into `longest` bytes.
+
+    Of too many SRV records, the same ones are kept each time.
 
     HAProxy drops each server that an answer lacks, and needs a second for each new one.
     """
@@ -273,7 +287,9 @@ def _select_record_type(address: _Address) -> dns.rdatatype.RdataType:
 
 
 def _build_record(name: dns.name.Name, kind: str, text: str) -> dns.rrset.RRset:
-    """Return a set of one record. dnspython cuts a long answer only between sets.
+    """Return a DNS record set that holds a single record.
+
+    dnspython cuts a long answer only between sets.
 
     Clients that never ask again by TCP, such as HAProxy, use the records that fit.
     """
@@ -282,7 +298,10 @@ def _build_record(name: dns.name.Name, kind: str, text: str) -> dns.rrset.RRset:
 
 @lru_cache(maxsize=4096)
 def _parse_record_data(kind: str, text: str) -> dns.rdata.Rdata:
-    """Return the data of a record. To read its text takes longer than the rest of an answer."""
+    """Parse the text of a DNS record into its data, with a cache.
+
+    Parsing takes longer than the rest of an answer.
+    """
     # As plain bytes, because dnspython 2.7 would compress the target of SRV, which RFC 2782 forbids.
     return dns.rdata.from_text("IN", kind, text).to_generic()
 
@@ -296,14 +315,14 @@ def _is_in_domain(question: dns.rrset.RRset, domain: dns.name.Name) -> bool:
 
 
 def _set_server_failure(response: dns.message.Message, code: dns.edns.EDECode, reason: str) -> None:
-    """Say that there is no answer now, and why; `dig` shows the reason: RFC 8914."""
+    """Mark a DNS response as SERVFAIL, with a reason that `dig` shows (RFC 8914)."""
     response.set_rcode(dns.rcode.SERVFAIL)
     if response.edns >= 0:
         response.use_edns(payload=MAX_UDP_BYTES, options=[dns.edns.EDEOption(code, reason)])
 
 
 def _build_error_response(question: bytes, code: dns.rcode.Rcode) -> bytes | None:
-    """Return an answer without content to any message; None: it is no question."""
+    """Return an empty DNS response with an error code, or None if the message is not a query."""
     if len(question) < _HEADER_BYTES or question[2] & 0x80:
         return None
     response = dns.message.Message(id=int.from_bytes(question[:2], "big"))

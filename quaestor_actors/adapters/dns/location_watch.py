@@ -1,4 +1,4 @@
-"""Watches the health of locations of which some speak no gRPC, such as PostgreSQL and web servers.
+"""Watches the health of locations, including those without gRPC, such as PostgreSQL and web servers.
 
 Their clusters find them healthy, or would not register them. The balancer cannot confirm that by gRPC. So it connects
 by TCP each second, and tries gRPC ever more seldom, because servers log what they do not understand.
@@ -27,7 +27,7 @@ from quaestor_actors.core.member.state import Health
 from quaestor_actors.util.backoff import grow_delay
 
 TCP_CHECK_INTERVAL_S = 1.0
-"""The seconds between two checks by TCP."""
+"""The seconds between two TCP health checks of a location that does not answer by gRPC."""
 
 _NO_GRPC_DETAIL = "accepts connections, but speaks no gRPC: only DNS names it"
 
@@ -38,19 +38,22 @@ class _UnconfirmedLocation:
 
     target: HealthTarget
     report: HealthReport[Registration] | None = None
-    """The result of the current attempt by gRPC."""
+    """The health report from the current attempt to reach the location by gRPC."""
     report_arrived: asyncio.Event = field(default_factory=asyncio.Event)
-    """The event that is set with each report."""
+    """The event that is set whenever a gRPC health report for the location arrives."""
     tcp_check_task: asyncio.Task[None] | None = None
 
 
 class LocationWatch:
-    """Has the interface of `HealthWatch`, which does most of the work. Call all methods on the loop."""
+    """Watches the health of locations like `HealthWatch`, and checks servers without gRPC by TCP.
+
+    `HealthWatch` does most of the work. Call all methods on the loop.
+    """
 
     def __init__(
         self, *, loop: LoopThread, timing: HealthTiming, on_report: Callable[[HealthReport[Registration]], None]
     ) -> None:
-        """Start without locations; the arguments are those of `HealthWatch`."""
+        """Create a health watch without locations, from the same arguments as `HealthWatch`."""
         self._loop = loop
         self._timing = timing
         self._on_report = on_report
@@ -61,7 +64,7 @@ class LocationWatch:
         self.is_stream_limited = self._grpc_watch.is_stream_limited
         self.is_server_responsive = self._grpc_watch.is_server_responsive
         self.non_grpc_servers: set[Registration] = set()
-        """The servers of other protocols that serve."""
+        """The registrations of the healthy servers that use another protocol than gRPC."""
         self._unconfirmed_locations: dict[Registration, _UnconfirmedLocation] = {}
 
     def add(self, key: Registration, target: HealthTarget) -> None:
@@ -72,12 +75,12 @@ class LocationWatch:
         self._grpc_watch.add(key, target)
 
     def remove(self, key: Registration) -> None:
-        """Stop watching a location; no effect if it is unknown."""
+        """Stop watching a location, if it is being watched."""
         self._forget(key)
         self._grpc_watch.remove(key)
 
     async def close(self) -> None:
-        """Stop watching everything."""
+        """Stop watching all locations."""
         for key in list(self._unconfirmed_locations):
             self._forget(key)
         await self._grpc_watch.close()
@@ -104,7 +107,7 @@ class LocationWatch:
             server.tcp_check_task.cancel()
 
     async def _check_by_tcp(self, key: Registration, server: _UnconfirmedLocation) -> None:
-        """Follow a server by TCP until it answers by gRPC, which cancels this."""
+        """Check a server by TCP repeatedly, until an answer by gRPC cancels this task."""
         delay_s, max_delay_s = GRPC_RETRY_DELAYS_S
         grpc_at = math.inf
         while True:

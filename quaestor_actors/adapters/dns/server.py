@@ -18,13 +18,19 @@ from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.util.ports import holder_of, resolve_addresses
 
 MAX_PENDING_UDP_QUESTIONS = 1000
-"""The limit of questions by UDP that wait, such as for a dead name service. Further ones are dropped."""
+"""The maximum number of DNS queries over UDP that may wait for their answer.
+
+They may wait for a dead name service, for example. Further queries are dropped.
+"""
 
 MAX_CONNECTIONS = 100
-"""The limit of open connections. Further ones are closed at once."""
+"""The maximum number of open TCP connections to the DNS server.
+
+Further connections are closed at once.
+"""
 
 IDLE_TIMEOUT_S = 10.0
-"""The seconds without a complete question after which a connection is closed."""
+"""The seconds without a complete DNS query after which a TCP connection is closed."""
 
 _MAX_DATAGRAM_BYTES = 65_535
 _IP_PKTINFO = 8
@@ -48,7 +54,7 @@ class DnsServer:
         discovery: DnsLocationSource,
         non_grpc_servers: Container[Registration],
     ) -> None:
-        """Store the settings; `start` listens.
+        """Store the settings, without listening until `start` is called.
 
         Args:
             spec: The address and the domain.
@@ -88,22 +94,25 @@ class DnsServer:
             sockets.pop_all()
 
     def open(self) -> None:
-        """Answer all questions from now on: the balancer's first view is complete."""
+        """Start answering DNS queries without delay, now that the balancer has checked all locations once."""
         if self._responder is not None:
             self._responder.open()
 
     def has_address(self, registration: Registration) -> bool:
-        """Return whether answers can name a location now."""
+        """Return whether a location's IP address is known, so that DNS answers can include it."""
         return self._responder is not None and self._responder.has_address(registration.location)
 
     def close(self) -> None:
-        """Stop listening. Questions under way end with the loop."""
+        """Stop listening for DNS queries.
+
+        Queries that are under way end with the loop.
+        """
         while self._listeners:
             self._listeners.pop().close()
 
 
 class _DnsUdpListener:
-    """Receives and answers DNS questions by UDP.
+    """Receives and answers DNS queries over UDP.
 
     Resolvers drop an answer that does not come from the address that they have asked. On a socket for all addresses,
     only the ancillary data of a datagram tell and set that address, and asyncio's transports have none.
@@ -148,7 +157,9 @@ class _DnsUdpListener:
 
 
 def _to_source_address(level: int, kind: int, destination: bytes) -> _Ancillary:
-    """Return the source of an answer, from the destination of its question: ip(7), ipv6(7).
+    """Return the ancillary data that sends a UDP answer from the address at which the query arrived.
+
+    See ip(7) and ipv6(7).
 
     The route chooses the interface, except for a link-local address, which is only valid on its own.
     """
@@ -160,14 +171,17 @@ def _to_source_address(level: int, kind: int, destination: bytes) -> _Ancillary:
 
 
 class _DnsTcpHandler:
-    """Answers DNS questions by TCP (RFC 7766). Each message follows its length, in two bytes."""
+    """Answers DNS queries over TCP (RFC 7766).
+
+    Each message follows its length, in two bytes.
+    """
 
     def __init__(self, responder: DnsResponder) -> None:
         self._responder = responder
         self._open_connections = 0
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Answer the questions of one connection."""
+        """Answer the DNS queries of one TCP connection."""
         self._open_connections += 1
         is_accepted = self._open_connections <= MAX_CONNECTIONS
         try:
@@ -188,7 +202,7 @@ class _DnsTcpHandler:
 
 
 def _bind_sockets(spec: DnsSpec, sockets: ExitStack, *, is_shared: bool) -> list[tuple[socket.socket, socket.socket]]:
-    """Return a socket for TCP and one for UDP on each address of the host that this machine has."""
+    """Return a bound TCP socket and a bound UDP socket for each local address of the configured host."""
     where = join_address(spec.host, spec.port)
     pairs = []
     try:

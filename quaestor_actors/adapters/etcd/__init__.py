@@ -1,1 +1,1 @@
-"""The store: etcd, and one in memory for a machine without etcd."""
+"""Implementations of the key-value store: an etcd client, and an in-memory store for use without etcd."""

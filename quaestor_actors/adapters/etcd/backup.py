@@ -1,4 +1,4 @@
-"""Reads the lasting data of groups and of a cluster from etcd, all at one revision."""
+"""Reads the persistent data of groups and of a cluster from etcd for a backup, all at one revision."""
 
 from __future__ import annotations
 
@@ -32,35 +32,43 @@ from quaestor_actors.core.store import (
 T = TypeVar("T")
 
 RETRY_TIMEOUT_S = 10.0
-"""The seconds for which a failed call is repeated. etcd may elect a leader, or restart."""
+"""The seconds for which a failed call to etcd is retried.
+
+etcd may elect a leader, or restart.
+"""
 RETRY_DELAY_S = 0.2
 PAGE_BYTES = 2_000_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EtcdSnapshot:
-    """The lasting data that etcd has at one revision."""
+    """The persistent data of groups and of a cluster in etcd, at one revision."""
 
     highest_revision: int
-    """An upper bound of all tokens and revisions that etcd has handed out."""
+    """An upper bound of all fencing tokens and revisions that etcd has issued."""
     groups: Mapping[str, GroupState]
     values: Mapping[ValueName, str]
     jobs: Mapping[str, str]
-    """The records of floating jobs, by their agents."""
+    """The stored records of floating jobs, by agent name."""
     steps: Mapping[str, str]
-    """The records of one-off steps, by their agents."""
+    """The stored records of one-off steps, by agent name."""
     running_steps: frozenset[str]
     """The one-off steps that a host runs now."""
     claims: frozenset[Slot]
     """The floating members that a host has claimed."""
     hosts: frozenset[str]
-    """The hosts that the cluster's agreement lists; empty: there is no agreement."""
+    """The hosts that the cluster's agreement lists, or an empty set if there is no agreement."""
     sources: Mapping[str, str]
-    """The texts that identify the source of backups, by `keys.build_backup_source_key`."""
+    """The random identifiers that tell which etcd data a backup was taken from, by etcd key.
+
+    `keys.build_backup_source_key` builds the keys.
+    """
 
 
 async def call_with_retries(call: Callable[[], Awaitable[T]]) -> T:
-    """Make a call until etcd answers. It must do no harm if it takes effect twice.
+    """Call etcd, and retry until it answers.
+
+    The call must do no harm if it takes effect twice.
 
     Raises:
         StoreError: etcd refuses it, or has not answered for `RETRY_TIMEOUT_S`.
@@ -77,7 +85,9 @@ async def call_with_retries(call: Callable[[], Awaitable[T]]) -> T:
 
 
 async def ensure_backup_source(etcd: EtcdStore, key: str) -> str:
-    """Write a random text into a key unless it has one; return why etcd refuses that, or an empty text.
+    """Store a random identifier of this etcd's data for backups, unless the key already has one.
+
+    Return why etcd refuses the write, or an empty text.
 
     Raises:
         StoreError: etcd does not answer.
@@ -93,7 +103,7 @@ async def ensure_backup_source(etcd: EtcdStore, key: str) -> str:
 
 
 async def read_snapshot(etcd: EtcdStore, cluster: str) -> EtcdSnapshot:
-    """Return the data of all groups, and those of a cluster unless its name is empty.
+    """Read the persistent data of all groups from etcd, and that of a cluster if one is named.
 
     Raises:
         StoreError: etcd refuses, or does not answer.
@@ -139,7 +149,10 @@ async def _read_snapshot_once(etcd: EtcdStore, cluster: str) -> EtcdSnapshot:
 
 
 def _is_step_running(entries: Mapping[str, KeyValue], cluster: str, step: Slot) -> bool:
-    """Return whether a step has no result yet: its record is as it was written together with the claim."""
+    """Return whether a host has claimed a one-off step and has not stored its result yet.
+
+    The step's record is then still as it was written together with the claim.
+    """
     claim, record = (
         entries.get(key(cluster, step)) for key in (cluster_keys.build_claim_key, cluster_keys.build_step_key)
     )

@@ -1,4 +1,4 @@
-"""A connection to one etcd server: its calls with their deadlines, the user's login, and the meaning of errors."""
+"""A gRPC connection to one etcd server, with deadlines, authentication and the classification of errors."""
 
 from __future__ import annotations
 
@@ -36,7 +36,10 @@ from quaestor_actors.errors import OperationError
 from quaestor_actors.util.secret_file import PASSWORD_IN_USE_RULES, describe_failure, load_secret
 
 KEEPALIVE_S = 6.0
-"""The seconds between pings of a silent connection. etcd closes one that is pinged every 5 s or more often."""
+"""The seconds between keepalive pings on an idle etcd connection.
+
+etcd closes a connection that is pinged every 5 s or more often.
+"""
 
 _CHANNEL_OPTIONS = (
     # A new connection each time. gRPC would otherwise reuse the one that hangs, with its backoff.
@@ -66,7 +69,9 @@ StreamReadFunction = Callable[[], Awaitable[Any]]
 
 
 class EtcdConnection:
-    """A channel to one endpoint, on one asyncio loop. Closing it ends all its calls.
+    """A gRPC connection to one etcd endpoint, on one asyncio loop.
+
+    Closing it ends all its calls.
 
     Calls raise `grpc.aio.AioRpcError` and `TimeoutError`; `StoreUnavailableError` after the connection was closed; and
     `StoreDeniedError` if the store refuses the user.
@@ -75,7 +80,7 @@ class EtcdConnection:
     def __init__(
         self, *, address: str, channel: grpc.aio.Channel, login: EtcdLogin | None, timeout_s: float, log: logging.Logger
     ) -> None:
-        """Take ownership of the channel.
+        """Create the etcd stubs on a gRPC channel, which this connection then owns.
 
         Args:
             address: The endpoint's address, for people.
@@ -86,16 +91,19 @@ class EtcdConnection:
         """
         self.address = address
         self.is_local = address.startswith(UNIX_SCHEME)
-        """Whether the server is on this machine, at a Unix socket. If it is late, another connection is of no use."""
+        """Whether the etcd server is on this machine, at a Unix socket.
+
+        If such a server is late, another connection is of no use.
+        """
         self.kv = etcdrpc.KVStub(channel)
         self.lease = etcdrpc.LeaseStub(channel)
         self.watch = etcdrpc.WatchStub(channel)
         self.cluster = etcdrpc.ClusterStub(channel)
         self.maintenance = etcdrpc.MaintenanceStub(channel)
         self.version: str | None = None
-        """The version of the server; empty: it does not tell; None: it was not asked."""
+        """The etcd server's version, empty if it does not report one, or None if it was not asked yet."""
         self.confirms_before_sync: bool | None = None
-        """Whether the server confirms a change before that is on its disk; None: this is not known yet."""
+        """Whether the server confirms a write before it is on disk, or None if that is not known yet."""
         self._auth = etcdrpc.AuthStub(channel)
         self._channel = channel
         self._login = login
@@ -108,11 +116,11 @@ class EtcdConnection:
         self._closed_future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     async def call_unary(self, rpc: Any, request: Any, *, timeout_s: float | None = None) -> Any:
-        """Make a call with one answer."""
+        """Make a unary gRPC call to etcd, and return its response."""
         return await self._send_with_token(partial(self._call_unary, rpc, request, timeout_s or self._timeout_s))
 
     async def read_first_from_stream(self, rpc: Any, request: Any, *, timeout_s: float) -> Any:
-        """Open a stream, and return its first answer; the deadline covers both."""
+        """Open a gRPC stream to etcd, and return its first response, all within one deadline."""
         return await self._send_with_token(partial(self._read_first_from_stream, rpc, request, timeout_s))
 
     @asynccontextmanager
@@ -125,7 +133,7 @@ class EtcdConnection:
             yield read
 
     async def close(self, reason: str) -> None:
-        """Close the connection. Calls that wait for an answer raise `StoreUnavailableError` with the reason."""
+        """Close the connection, so that waiting calls raise `StoreUnavailableError` with the reason."""
         if self._close_reason is not None:
             return
         self._close_reason = reason
@@ -136,7 +144,10 @@ class EtcdConnection:
         await self._channel.close()
 
     async def _send_with_token(self, send: Callable[[Metadata], Awaitable[Answer]]) -> Answer:
-        """Send with our token, and once more with a new one if etcd refuses it: tokens expire."""
+        """Send a request with the auth token, and retry once with a new token if etcd refuses it.
+
+        Tokens expire.
+        """
         token = await self._ensure_token()
         try:
             return await send(_build_token_metadata(token))
@@ -146,7 +157,10 @@ class EtcdConnection:
         return await send(_build_token_metadata(await self._ensure_token(refused=token)))
 
     async def _ensure_token(self, *, refused: str | None = None) -> str:
-        """Return a token other than the refused one; of several callers, only the first authenticates."""
+        """Return an etcd auth token, and log in again if there is none or the current one was refused.
+
+        Of several callers, only the first authenticates.
+        """
         if self._login is None:
             return _NO_TOKEN
         async with self._authentication_lock:
@@ -228,13 +242,18 @@ class EtcdConnection:
 
 
 def _consume_exception(answer: asyncio.Future[Any]) -> None:
-    """Read the exception of an answer that may have lost its caller: asyncio reports others as unhandled."""
+    """Retrieve a future's exception, so that asyncio does not report it as unhandled.
+
+    The future may have lost its caller.
+    """
     if not answer.cancelled():
         answer.exception()
 
 
 def open_channel(spec: StoreSpec, address: str) -> grpc.aio.Channel:
-    """Return a new channel to one endpoint. It reads the TLS files now, and connects at the first call.
+    """Return a new gRPC channel to one etcd endpoint.
+
+    It reads the TLS files now, and connects at the first call.
 
     Raises:
         StoreDeniedError: A file is missing or unusable.
@@ -265,15 +284,15 @@ def _build_token_metadata(token: str) -> Metadata:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EtcdLogin:
-    """A user, and the place of the password."""
+    """An etcd user name, and where to read the user's password."""
 
     user: str
     password_file: str | None
-    """The file whose first line is the password; None: the password is in the environment."""
+    """The file whose first line is the password, or None if the password is in the environment."""
     environ: Mapping[str, str] = field(repr=False)
 
     def read_password(self) -> str:
-        """Read the password.
+        """Read the etcd user's password from the password file or the environment.
 
         Raises:
             StoreDeniedError: There is no password, or it cannot be read.
@@ -302,7 +321,7 @@ class EtcdLogin:
 
 
 def find_login(spec: StoreSpec, environ: Mapping[str, str]) -> EtcdLogin | None:
-    """Return the login of the configuration, or else of the environment; None: there is none."""
+    """Return the etcd login from the configuration or else the environment, or None if there is none."""
     user = spec.user or environ.get(STORE_USER_VARIABLE)
     return EtcdLogin(user=user, password_file=spec.password_file, environ=environ) if user else None
 
@@ -316,7 +335,10 @@ _NO_USER_TEXT = "user name is empty"
 _TOKEN_REFUSED_TEXTS = ("invalid auth token", "revision of auth store is old", _NO_USER_TEXT)
 _TOO_BUSY_TEXT = "too many requests"
 _TOO_LARGE_TEXTS = ("request is too large", "grpc: received message larger than max")
-"""The texts for a request that is too large. gRPC uses its own for 512 KB more than etcd allows."""
+"""The error messages with which etcd refuses a request that is too large.
+
+gRPC uses its own message for 512 KB more than etcd allows.
+"""
 _NO_SPACE_TEXT = "mvcc: database space exceeded"
 _REQUEST_ERROR_CODES = frozenset(
     {
@@ -331,34 +353,39 @@ _REQUEST_ERROR_CODES = frozenset(
         grpc.StatusCode.DATA_LOSS,
     }
 )
-"""Codes about the request itself, which every server would answer. All other codes are about the server.
+"""The gRPC status codes that blame the request itself, so that every etcd server would return them.
 
-Codes change with versions: a learner answered UNAVAILABLE before 3.6, and answers FAILED_PRECONDITION now."""
+All other codes are about the server. Codes change with versions: a learner answered UNAVAILABLE before 3.6, and answers
+FAILED_PRECONDITION now.
+"""
 
 
 def should_fail_over(error: grpc.aio.AioRpcError) -> bool:
-    """Return whether another endpoint may succeed where this one failed."""
+    """Return whether another etcd endpoint may succeed where this one has failed."""
     is_about_server = error.code() not in _REQUEST_ERROR_CODES or _extract_details(error) == _TOO_BUSY_TEXT
     return is_about_server and not has_leader_changed(error)
 
 
 def is_connection_lost(error: grpc.aio.AioRpcError) -> bool:
-    """Return whether the server was not reached, or has ended."""
+    """Return whether an error means that the etcd server was not reached, or has ended."""
     return error.code() is grpc.StatusCode.UNAVAILABLE and not _is_raised_by_etcd(error)
 
 
 def has_leader_changed(error: grpc.aio.AioRpcError) -> bool:
-    """Return whether a new leader interrupted a read. The server knows that leader, so no failover is needed."""
+    """Return whether a change of etcd's leader has interrupted a read.
+
+    The server knows the new leader, so no failover is needed.
+    """
     return _extract_details(error) == "leader changed"
 
 
 def is_token_refused(error: grpc.aio.AioRpcError) -> bool:
-    """Return whether a new token may help: the old one was missing, unknown or expired."""
+    """Return whether etcd has refused a call because its auth token was missing, unknown or expired."""
     return error.code() is grpc.StatusCode.UNAUTHENTICATED or _extract_details(error) in _TOKEN_REFUSED_TEXTS
 
 
 def is_authentication_off(error: grpc.aio.AioRpcError) -> bool:
-    """Return whether this etcd knows no users."""
+    """Return whether an error says that authentication is not enabled in this etcd."""
     return _extract_details(error) == "authentication is not enabled"
 
 
@@ -368,7 +395,7 @@ def build_timeout_error(address: str, timeout_s: float) -> StoreUnavailableError
 
 
 def to_store_error(error: grpc.aio.AioRpcError, *, address: str, timeout_s: float) -> StoreError:
-    """Return the error of `core.store` for a failed call."""
+    """Convert the gRPC error of a failed etcd call into a `StoreError`."""
     details = _extract_details(error)
     match error.code():
         case grpc.StatusCode.DEADLINE_EXCEEDED:

@@ -1,4 +1,4 @@
-"""Reads from etcd's database which version of etcd it belongs to, and whether it was ever used.
+"""Reads an etcd database file to find its etcd version, and whether it was ever used.
 
 The file is a bbolt database: two header pages, of which the later one names the root of a tree of buckets. Each bucket
 is a tree of pages, or has its only page inside its own entry. Numbers have the machine's byte order.
@@ -15,22 +15,33 @@ from typing import Final
 from quaestor_actors.core.etcd.known_bugs import Version, parse_version
 
 _HEADER: Final = struct.Struct("=16xI4xI4xQ24xQ")
-"""The layout of a header page: the magic number, the page size, the root page, the transaction number."""
+"""The binary layout of a bbolt header page.
+
+It has the magic number, the page size, the root page and the transaction number.
+"""
 _MAGIC: Final = 0xED0CDAED
 _PAGE_HEADER: Final = struct.Struct("=8xHH4x")
-"""The beginning of each page: its kind, and the number of its elements."""
+"""The binary layout of the start of each bbolt page: its kind, and its number of elements."""
 _BRANCH_PAGE: Final = 1
 _LEAF_PAGE: Final = 2
 _BRANCH_ELEMENT: Final = struct.Struct("=8xQ")
 _LEAF_ELEMENT: Final = struct.Struct("=4xIII")
-"""The distance from the element to its key, and the sizes of the key and of the value behind it."""
+"""The binary layout of a bbolt leaf element: the offset to its key, the key size and the value size.
+
+The value comes right after the key.
+"""
 _BUCKET: Final = struct.Struct("=Q8x")
 _FIRST_VERSION_WITH_TERM: Final = (3, 5)
-"""The first version that stores the term. It also does so in a cluster with older members."""
+"""The first etcd version that stores the Raft term in its database.
+
+It also does so in a cluster with older members.
+"""
 
 
 def read_database_version(file: Path) -> Version:
-    """Return the oldest minor version that may open a database; empty: it is missing, damaged, or does not tell.
+    """Return the oldest minor version of etcd that may open a database file.
+
+    The version is empty if the file is missing or damaged, or does not tell.
 
     Raises:
         OSError: the file cannot be read.
@@ -42,7 +53,7 @@ def read_database_version(file: Path) -> Version:
 
 
 def is_database_blank(file: Path) -> bool:
-    """Return whether a database exists, is sound, and has neither a member nor a key.
+    """Return whether an etcd database file exists, is intact, and has neither a member nor a key.
 
     Raises:
         OSError: the file cannot be read.
@@ -53,7 +64,7 @@ def is_database_blank(file: Path) -> bool:
 
 
 def _read_file(file: Path, *names: bytes) -> list[dict[bytes, bytes]] | None:
-    """Return the content of buckets; None: the database is missing or damaged."""
+    """Return the content of the named bbolt buckets, or None if the database is missing or damaged."""
     try:
         with file.open("rb") as stream, mmap.mmap(stream.fileno(), 0, access=mmap.ACCESS_READ) as content:
             return _read_buckets(content, *names)

@@ -1,4 +1,7 @@
-"""Finds the addresses beyond loopback at which a running etcd answers a client without a certificate or password."""
+"""Finds the network addresses at which a running etcd answers without a certificate or password.
+
+Loopback addresses do not count.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,9 @@ TIMEOUT_S = 2.0
 
 
 async def probe_open_addresses(spec: StoreSpec, environ: Mapping[str, str]) -> tuple[str, ...]:
-    """Return those endpoints of an etcd, and advertised addresses of its members, that anybody can use.
+    """Return the addresses of an etcd that anybody can use without credentials.
+
+    The endpoints and the advertised addresses of its members are probed.
 
     Args:
         spec: the etcd.
@@ -51,7 +56,10 @@ async def _list_members(spec: StoreSpec, address: str, environ: Mapping[str, str
 
 
 def _parse_urls(texts: list[str], host: str | None) -> list[EtcdUrl]:
-    """Return the URLs of a member. Those that mean its own machine get its host, or are left out without one."""
+    """Parse an etcd member's URLs, with `host` in place of loopback and wildcard addresses.
+
+    Without a `host`, such URLs are left out.
+    """
     urls = [url for url in map(parse_url, texts) if url is not None]
     own = [url for url in urls if is_loopback(url.host) or url.host in {"0.0.0.0", "::"}]  # noqa: S104 - only compared
     return [*(url for url in urls if url not in own), *(url._replace(host=host) for url in own if host is not None)]
@@ -85,7 +93,7 @@ async def _probe_peer_port(url: EtcdUrl) -> str | None:
 
 
 def _find_external_address(url: EtcdUrl) -> str | None:
-    """Return the address at which a network reaches the same socket; None: there is none, or that is unknown."""
+    """Return the address at which other machines can reach a URL's socket, or None if none is known."""
     try:
         if not all(is_loopback(address) for _, address in resolve_addresses(url.host)):
             return url.address
@@ -96,7 +104,7 @@ def _find_external_address(url: EtcdUrl) -> str | None:
 
 
 async def _call_once(spec: StoreSpec, address: str, environ: Mapping[str, str], find_rpc: Any, request: Any) -> Any:
-    """Return the answer to one call on a connection of its own; None: it is refused, or does not come."""
+    """Make one etcd call on a new connection, and return the answer, or None if it is refused or missing."""
     try:
         connection = EtcdConnection(
             address=address,

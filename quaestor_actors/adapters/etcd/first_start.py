@@ -1,4 +1,4 @@
-"""Detects etcd data whose log is missing, and removes the data of a first start that stored nothing.
+"""Detects etcd data whose write-ahead log is missing, and cleans up after an interrupted first start.
 
 etcd creates its database, then its log, and only then writes the members into the log. It takes any log for data of an
 earlier start. So after a kill in between, it would run without members for good, and never serve.
@@ -16,12 +16,17 @@ LOST_LOG_REASON = "its log is gone, and only its database is left"
 
 
 def has_lost_log(directory: Path, log: Path | None = None) -> bool:
-    """Return whether only the database is left. etcd would take that for a first start, and skip every write."""
+    """Return whether an etcd data directory has a database but no write-ahead log.
+
+    etcd would take that for a first start, and skip every write.
+    """
     return not has_log(log or directory / "member" / "wal") and (directory / "member" / "snap" / "db").exists()
 
 
 def undo_unfinished_start(directory: Path, log: Path | None = None) -> None:
-    """Remove the database and the log if both are blank. Call this only while no etcd runs in the directory.
+    """Remove etcd's database and write-ahead log if both are blank after an interrupted first start.
+
+    Call this only while no etcd runs in the directory.
 
     Args:
         directory: the directory that holds `member`.

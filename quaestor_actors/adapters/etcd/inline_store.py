@@ -1,4 +1,7 @@
-"""Performs the requests of `core.store_requests` without a thread, for a store in memory, which answers at once."""
+"""Performs store requests synchronously, without a thread, for the in-memory store.
+
+The requests are those of `core.store_requests`. That store answers at once.
+"""
 
 from __future__ import annotations
 
@@ -11,16 +14,22 @@ from quaestor_actors.core.store import Store
 from quaestor_actors.core.store_requests import StoreRequest
 
 LOOP_ITERATIONS = 8
-"""The loop iterations that a request gets. It is answered in the first; a watch reports it two later."""
+"""The number of event loop iterations that are run after each store request.
+
+The request is answered in the first, and a watch reports it two later.
+"""
 
 
 class InlineStoreRunner:
-    """Does the same as a `StoreThread`, in the caller's thread. `perform` returns when the answers have been given."""
+    """Performs store requests like `StoreThread`, but synchronously in the caller's thread.
+
+    `perform` returns when the answers have been given.
+    """
 
     def __init__(
         self, store: Store, *, prefix: str, on_event: Callable[[Any], None], on_crash: Callable[[BaseException], None]
     ) -> None:
-        """Prepare the store; `start` opens the loop.
+        """Store the settings, without creating the event loop until `start` is called.
 
         Args:
             store: It must answer at once.
@@ -34,16 +43,16 @@ class InlineStoreRunner:
         self._tasks: set[asyncio.Task[None]] = set()
 
     def start(self) -> None:
-        """Open the loop, on which nothing runs between two calls."""
+        """Create the event loop, which runs only during calls of this object's methods."""
         self._loop = asyncio.new_event_loop()
 
     def perform(self, request: StoreRequest) -> None:
-        """Perform a request."""
+        """Perform a store request, and return when its answers have been given."""
         self._performer.begin(self, request)
         self._run(_yield_to_loop())
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Run a coroutine as a task, during this call and later ones."""
+        """Schedule a coroutine as a task, which runs during this request and later ones."""
         task = self._require_loop().create_task(coroutine)
         self._tasks.add(task)
         task.add_done_callback(self._on_task_done)

@@ -1,4 +1,4 @@
-"""The requests with which a keeper manages one etcd server: its members, history, file and alarms."""
+"""The admin requests with which a keeper manages an etcd: membership, compaction, defragmentation, alarms."""
 
 from __future__ import annotations
 
@@ -15,10 +15,13 @@ from quaestor_actors.core.etcd.membership import ListedMember
 from quaestor_actors.core.etcd.upkeep import EtcdStatus
 
 CHANGE_TIMEOUT_S: Final = 5.0
-"""The timeout of a change. etcd refuses to change its members until all have been connected for 5 s."""
+"""The timeout of an admin request that changes etcd, such as adding a member.
+
+etcd refuses to change its members until all have been connected for 5 s.
+"""
 DEFRAGMENT_TIMEOUT_S: Final = 300.0
 CONCURRENT_WRITERS: Final = 20
-"""The number of empty entries that are under way together, and share a wait for the disk."""
+"""The number of empty log entries that are written concurrently, so that they share one disk sync."""
 
 _UNUSED_KEY: Final = b"quaestor/etcd/none"
 _NO_SPACE_ALARM: Final = 1
@@ -27,10 +30,16 @@ _CORRUPT_ALARM: Final = 2
 
 
 class EtcdAdminClient(EtcdStore):
-    """A client that manages an etcd that quaestor keeps. It raises the errors of a store."""
+    """An etcd client with the admin requests for an etcd that quaestor manages.
+
+    It raises the errors of a store.
+    """
 
     async def list_members(self, *, is_linearizable: bool = True) -> tuple[ListedMember, ...]:
-        """Return all members as a majority knows them, or without `is_linearizable` as this server alone does."""
+        """Return the members of the etcd cluster, as a majority of its servers knows them.
+
+        Without `is_linearizable`, return them as this server alone knows them.
+        """
         async with self._use_connection() as connection:
             if is_linearizable:
                 # The list itself is that of one server, which may be behind. It is up to date after this read.
@@ -40,19 +49,22 @@ class EtcdAdminClient(EtcdStore):
         return tuple(map(_to_listed_member, found.members))
 
     async def remove_member(self, member_id: str) -> None:
-        """Remove a member."""
+        """Remove a member from the etcd cluster."""
         await self._change_members("MemberRemove", etcdrpc.MemberRemoveRequest(ID=int(member_id, 16)))
 
     async def add_member(self, url: str) -> None:
-        """Add a member that is about to start."""
+        """Add a member that is about to start to the etcd cluster."""
         await self._change_members("MemberAdd", etcdrpc.MemberAddRequest(peerURLs=[url]))
 
     async def update_peer_url(self, member_id: str, url: str) -> None:
-        """Give a member another URL for its peers."""
+        """Change the URL at which the other members reach an etcd member."""
         await self._change_members("MemberUpdate", etcdrpc.MemberUpdateRequest(ID=int(member_id, 16), peerURLs=[url]))
 
     async def move_leader(self, member_id: str) -> None:
-        """Have another member lead. Only the leader takes this request."""
+        """Transfer etcd's leadership to another member.
+
+        Only the leader accepts this request.
+        """
         async with self._use_connection(CHANGE_TIMEOUT_S) as connection:
             request = etcdrpc.MoveLeaderRequest(targetID=int(member_id, 16))
             await connection.call_unary(connection.maintenance.MoveLeader, request, timeout_s=CHANGE_TIMEOUT_S)
@@ -62,12 +74,15 @@ class EtcdAdminClient(EtcdStore):
             await connection.call_unary(getattr(connection.cluster, method), request, timeout_s=CHANGE_TIMEOUT_S)
 
     async def read_status(self) -> EtcdStatus:
-        """Return the state of the server."""
+        """Return the status of the etcd server."""
         async with self._use_connection() as connection:
             return parse_status(await connection.call_unary(connection.maintenance.Status, etcdrpc.StatusRequest()))
 
     async def read_compacted_revision(self) -> int:
-        """Return the revision at which the server's history begins. It reads its whole database for it."""
+        """Return the revision up to which the etcd server's history has been compacted.
+
+        The server reads its whole database for this.
+        """
         async with self._use_connection(DEFRAGMENT_TIMEOUT_S) as connection:
             answer = await connection.call_unary(
                 connection.maintenance.HashKV, etcdrpc.HashKVRequest(), timeout_s=DEFRAGMENT_TIMEOUT_S
@@ -75,7 +90,10 @@ class EtcdAdminClient(EtcdStore):
         return max(0, int(answer.compact_revision))
 
     async def compact(self, revision: int) -> None:
-        """Have etcd delete all changes before a revision soon, unless it has; all current values stay."""
+        """Ask etcd to discard its history before a revision, unless it has already done so.
+
+        etcd does that soon, and all current values stay.
+        """
         # If it is to wait for the end of that, 3.5.1 saves its database at a moment at which it must not:
         # https://github.com/etcd-io/etcd/blob/v3.5.1/server/etcdserver/v3_server.go#L240
         async with self._use_connection(CHANGE_TIMEOUT_S) as connection:
@@ -93,7 +111,10 @@ class EtcdAdminClient(EtcdStore):
             await connection.call_unary(connection.kv.Range, request, timeout_s=DEFRAGMENT_TIMEOUT_S)
 
     async def defragment(self) -> None:
-        """Have the server write its file anew, without the free pages. It answers no read or write meanwhile."""
+        """Have the etcd server rewrite its database file without the free pages.
+
+        It answers no read or write meanwhile.
+        """
         async with self._use_connection(DEFRAGMENT_TIMEOUT_S) as connection:
             await connection.call_unary(
                 connection.maintenance.Defragment, etcdrpc.DefragmentRequest(), timeout_s=DEFRAGMENT_TIMEOUT_S
@@ -113,11 +134,11 @@ class EtcdAdminClient(EtcdStore):
                 raise result
 
     async def clear_space_alarm(self) -> None:
-        """Make etcd accept changes again, now that it has free space."""
+        """Clear etcd's NOSPACE alarm, so that it accepts writes again after space was freed."""
         await self._clear_alarm(_NO_SPACE_ALARM)
 
     async def clear_damage_alarm(self) -> None:
-        """Make etcd accept changes again, now that its servers have the same data."""
+        """Clear etcd's CORRUPT alarm, so that it accepts writes again after its servers' data was repaired."""
         await self._clear_alarm(_CORRUPT_ALARM)
 
     async def _clear_alarm(self, kind: int) -> None:

@@ -47,7 +47,10 @@ class _MemoryLease:
 
 
 class MemoryStore:
-    """Implements `core.store.Store`. After `close`, everything raises `StoreUnavailableError`."""
+    """An in-memory implementation of `core.store.Store`.
+
+    After `close`, everything raises `StoreUnavailableError`.
+    """
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         """Create an empty store.
@@ -64,15 +67,15 @@ class MemoryStore:
         self._history: deque[WatchBatch] = deque()
         self._history_events = 0
         self._oldest_revision = 1
-        """The first revision that can be watched from."""
+        """The oldest revision from which a watch can start."""
         self._change_event = asyncio.Event()
-        """The event that is set, and replaced, at every change."""
+        """The asyncio event that wakes the watches, which is set and replaced at every change."""
         self._timer: asyncio.TimerHandle | None = None
         self._is_closed = False
 
     @property
     def address(self) -> str:
-        """The name of the store, for people."""
+        """The description of this store that messages show in place of an address."""
         return "the memory of this process"
 
     async def range(self, prefix: str) -> Listing:
@@ -147,7 +150,7 @@ class MemoryStore:
         return LeaseState(lease=lease, ttl_s=ttl_s, remaining_s=ttl_s)
 
     async def keep_alive(self, lease: int) -> float:
-        """Renew a lease for its whole time, and return that time.
+        """Renew a lease for its full time to live, and return that time in seconds.
 
         Raises:
             LeaseNotFoundError: the lease has ended.
@@ -158,7 +161,7 @@ class MemoryStore:
         return found.ttl_s
 
     async def lease_state(self, lease: int) -> LeaseState:
-        """Return the times of a lease.
+        """Return a lease's time to live and its remaining time.
 
         Raises:
             LeaseNotFoundError: the lease has ended.
@@ -184,13 +187,16 @@ class MemoryStore:
         self._change_event.set()
 
     def compact(self, revision: int) -> None:
-        """Forget all changes before a revision, which is at most the current one. No watch can begin there any more."""
+        """Discard the history before a revision, so that no watch can start before it any more.
+
+        The revision is at most the current one.
+        """
         while self._history and self._history[0].revision < revision:
             self._history_events -= len(self._history.popleft().events)
         self._oldest_revision = max(self._oldest_revision, revision)
 
     def _end_expired_leases(self) -> None:
-        """End all leases whose time is over; the timer may be late."""
+        """End all leases that have expired, without relying on the timer, which may be late."""
         self._check_open()
         now = self._clock()
         for lease in [lease for lease, found in self._leases.items() if found.ends_at <= now]:
@@ -212,7 +218,10 @@ class MemoryStore:
         del self._leases[lease]
 
     def _set_timer(self) -> None:
-        """Set the timer for the lease that ends next. If that was renewed meanwhile, the timer is set again."""
+        """Set the timer for the lease that expires next.
+
+        If that lease was renewed meanwhile, the timer is set again.
+        """
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -235,7 +244,10 @@ class MemoryStore:
                 assert_never(condition)
 
     def _apply_operations(self, operations: Iterable[Operation]) -> None:
-        """Perform checked operations at the next revision. Without any change, the revision stays."""
+        """Apply validated puts and deletes as one new revision.
+
+        Without any change, the revision stays.
+        """
         revision = self._revision + 1
         events: list[KeyValue | Deleted] = []
         for operation in operations:

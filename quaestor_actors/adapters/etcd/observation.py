@@ -1,4 +1,6 @@
-"""A program that reads an etcd's space and open addresses. A process that has used gRPC must not fork.
+"""A helper program that reads an etcd's disk usage and its unprotected addresses.
+
+It is a separate program because a process that has used gRPC must not fork.
 
 It reads a pickled `StoreSpec` with its `SpaceRules` from its input, and writes the pickled result of `observe_etcd`.
 """
@@ -18,7 +20,10 @@ from quaestor_actors.core.spec import StoreSpec
 
 
 async def observe_etcd(store: StoreSpec, rules: SpaceRules | None) -> tuple[tuple[str, ...], DatabaseSpace | None]:
-    """Return the open addresses, and the space; without rules, that is not read."""
+    """Return the addresses at which an etcd answers without credentials, and its disk usage.
+
+    Without `rules`, the disk usage is not read.
+    """
     if rules is None:
         return await probe_open_addresses(store, os.environ), None
     async with aclosing(SpaceReader([store], rules, environ=os.environ)) as reader:

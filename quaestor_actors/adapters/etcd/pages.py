@@ -1,4 +1,4 @@
-"""Reads the pages that etcd serves by HTTP."""
+"""Fetches the pages that etcd serves over HTTP, such as its metrics."""
 
 from __future__ import annotations
 
@@ -11,13 +11,16 @@ if TYPE_CHECKING:
     import ssl
 
 MAX_PAGE_BYTES = 4_000_000
-"""The most bytes that are read of a page. The metrics have about 150 KB."""
+"""The maximum number of bytes that are read of an HTTP page.
+
+The metrics have about 150 KB.
+"""
 
 
 async def fetch_page(
     address: str, path: str, *, tls: ssl.SSLContext | None, timeout_s: float, max_bytes: int = MAX_PAGE_BYTES
 ) -> bytes | None:
-    """Return the first bytes of a page, with its headers; None: the server has answered with anything but success.
+    """Fetch the first bytes of an HTTP page with its headers, or return None if the status is not 200.
 
     Raises:
         OSError: there is no connection, or no answer in time.

@@ -1,4 +1,7 @@
-"""Chooses the etcd for a data directory, for clusters and for groups. `core.etcd.choice` has the rules."""
+"""Chooses which installed etcd program opens a data directory, for clusters and for groups.
+
+`core.etcd.choice` has the rules.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +37,7 @@ _SCRIPT_BYTES: Final = 4096
 def choose_etcd(
     directory: Path, *, search_path: str, named: str | None = None, joins: Version = (), log: Path | None = None
 ) -> EtcdProgram:
-    """Return the etcd that is about to start in a data directory, and record the choice there.
+    """Choose the etcd program to start in a data directory, and record the choice there.
 
     Args:
         directory: the directory that holds `member`. It is created, so call this as etcd's user.
@@ -57,7 +60,7 @@ def choose_etcd(
 
 
 def select_etcd(data: EtcdData, *, search_path: str, named: str | None = None) -> EtcdProgram:
-    """Return the etcd that `choose_etcd` would take, and change nothing.
+    """Return the etcd program that `choose_etcd` would choose, without recording the choice.
 
     Raises:
         NoEtcdError: no etcd may open the data.
@@ -71,7 +74,10 @@ def select_etcd(data: EtcdData, *, search_path: str, named: str | None = None) -
 
 
 def _extend_search_path(search_path: str, data: EtcdData) -> str:
-    """Add the directory of the etcd that was found last time: a shell, systemd and cron each have another PATH."""
+    """Return the search path with the directory added in which etcd was found last time.
+
+    A shell, systemd and cron each have another PATH.
+    """
     last = data.last_start
     if last is None or last.configured_path is not None or last.program.is_packaged:
         return search_path
@@ -82,7 +88,7 @@ def _extend_search_path(search_path: str, data: EtcdData) -> str:
 
 
 def list_etcds(search_path: str) -> list[EtcdProgram]:
-    """Return the etcd programs of this machine: those in the search path, then that of the package."""
+    """Return this machine's etcd programs: first those in the search path, then the Python package's."""
     path = find_packaged_etcd()
     if path is None:
         return [EtcdProgram(path=each, version=detect_etcd_version(each)) for each in find_etcds_in_path(search_path)]
@@ -91,7 +97,10 @@ def list_etcds(search_path: str) -> list[EtcdProgram]:
 
 
 def _list_unpackaged_etcds(search_path: str, packaged: EtcdProgram) -> Iterator[EtcdProgram]:
-    """Yield the etcds in the search path, without the package's script and a version manager's shim for it."""
+    """Yield the etcd programs in the search path, except wrappers of the Python package's etcd.
+
+    Such wrappers are the package's script, and a version manager's shim for it.
+    """
     for path in find_etcds_in_path(search_path):
         head = b""
         # A program may be executable and not readable.
@@ -105,7 +114,9 @@ def _list_unpackaged_etcds(search_path: str, packaged: EtcdProgram) -> Iterator[
 
 
 def inspect_data(directory: Path, *, joins: Version = (), log: Path | None = None) -> EtcdData:
-    """Return the facts of a data directory, which need not exist. `choose_etcd` describes the arguments.
+    """Return the etcd version, the approved versions and the last start of an etcd data directory.
+
+    The directory need not exist. `choose_etcd` describes the arguments.
 
     Raises:
         OSError: it cannot be read.

@@ -26,7 +26,10 @@ from quaestor_actors.core.store import Condition, HasLease, HasRevision, Operati
 from quaestor_actors.errors import OperationError
 
 LEASE_S = 10.0
-"""The time to live of the restore's lease. The groups continue this long after a restore was killed."""
+"""The time to live of the etcd lease that a restore holds.
+
+If a restore is killed, the groups continue after this time.
+"""
 RENEW_INTERVAL_S = 1.0
 TAKE_OVER_TIMEOUT_S = 30.0
 POLL_INTERVAL_S = 0.05
@@ -38,12 +41,15 @@ class BackupRestorer:
     _etcd: EtcdStore
 
     def __init__(self, backup: Backup, *, by: str) -> None:
-        """Change nothing yet. `by` names the user, for the reasons that leaders get."""
+        """Prepare the restore of a backup, without changing anything yet.
+
+        `by` names the user in the reasons that leaders get.
+        """
         self._backup = backup
         self._requester = by
         self._lease = 0
         self.has_begun = False
-        """Whether etcd may have a part of the backup."""
+        """Whether the restore has begun to write, so that etcd may hold a part of the backup."""
 
     async def run(self, etcd: EtcdStore, cluster: str, jobs: Mapping[str, JobHistory]) -> None:
         """Restore the groups, and the records of a cluster.
@@ -87,7 +93,10 @@ class BackupRestorer:
                 await self._etcd.keep_alive(self._lease)
 
     async def _acquire_leadership(self) -> None:
-        """Return when this restore leads all groups, and has its key. Leaders may save their work until then."""
+        """Take over the leadership of all groups, and create the key that signals a running restore.
+
+        Leaders may save their work until then.
+        """
         give_up_at = time.monotonic() + TAKE_OVER_TIMEOUT_S
         while True:
             listing = await call_with_retries(partial(self._etcd.range, keys.PREFIX))
@@ -111,7 +120,10 @@ class BackupRestorer:
             await asyncio.sleep(POLL_INTERVAL_S)
 
     async def _write_records(self, cluster: str, jobs: Mapping[str, JobHistory]) -> None:
-        """Write each batch with a new offset: a host reads a job's record only when the job gets another token."""
+        """Write the records of floating jobs and one-off steps, and raise the revision offset with each batch.
+
+        A host reads a job's record only when the job gets another token.
+        """
         records = {
             cluster_keys.build_job_record_key(cluster, Slot(agent, 1)): format_job_record(each)
             for agent, each in jobs.items()
@@ -127,7 +139,10 @@ class BackupRestorer:
                 await self._write([])
 
     async def _write_with_offset(self, operations: Sequence[Operation], key: str, condition: Condition) -> bool:
-        """Raise the offset in a key, together with some operations; return whether that is known to have succeeded."""
+        """Raise the revision offset in a key, in one transaction with some operations.
+
+        Return whether that is known to have succeeded.
+        """
         listing = await call_with_retries(partial(self._etcd.get, key))
         entries = {entry.key: entry for entry in listing.entries}
         highest = max(self._backup.highest_revision, listing.revision + read_offset(entries.get(key)))

@@ -1,4 +1,7 @@
-"""Removes the Unix sockets that a killed etcd has left. etcd 3.4 does not start while they exist."""
+"""Removes the Unix sockets that a killed etcd has left behind.
+
+etcd 3.4 does not start while they exist.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,10 @@ from quaestor_actors.core.etcd.flags import parse_flags
 
 
 def remove_dead_sockets(arguments: Iterable[str]) -> None:
-    """Remove the sockets at which an etcd with these arguments will listen, unless a process listens there."""
+    """Remove stale Unix sockets at the paths where an etcd with these arguments will listen.
+
+    A socket at which a process listens stays.
+    """
     lists = (value for flag, value in parse_flags(arguments).items() if flag.startswith("listen-"))
     for url in ",".join(lists).split(","):
         scheme, _, path = url.partition("://")

@@ -25,9 +25,15 @@ from quaestor_actors.errors import OperationError
 
 READ_INTERVAL_S = 10.0
 INITIAL_READ_INTERVAL_S = 2.0
-"""The seconds between reads until the first answer: etcd may start together with its reader."""
+"""The seconds between attempts to read etcd's database size, until it answers for the first time.
+
+etcd may start together with its reader.
+"""
 QUOTA_INTERVAL_S = 600.0
-"""The seconds between reads of the quota. It changes only with a restart, and costs far more than sizes."""
+"""The seconds between two reads of etcd's storage quota.
+
+The quota changes only with a restart, and costs far more to read than the sizes.
+"""
 TIMEOUT_S = 2.0
 
 _QUOTA_METRIC = b"etcd_server_quota_backend_bytes"
@@ -36,10 +42,16 @@ _IN_USE_METRIC = b"etcd_mvcc_db_total_size_in_use_in_bytes"
 
 
 class SpaceReader:
-    """Reads the space of the first of several etcds that answers. All methods belong on one event loop."""
+    """Reads the database size and quota from the first of several etcd clusters that answers.
+
+    All methods belong on one event loop.
+    """
 
     def __init__(self, stores: Sequence[StoreSpec], rules: SpaceRules, *, environ: Mapping[str, str]) -> None:
-        """Connect to nothing yet; `environ` has the user and the password of a store that names none."""
+        """Store the settings, without connecting yet.
+
+        `environ` has the user and the password of a store that names none.
+        """
         self._rules = rules
         self._stores = [
             [_ServerSpaceReader(store, join_address(*endpoint), rules, environ) for endpoint in store.endpoints]
@@ -47,7 +59,7 @@ class SpaceReader:
         ]
 
     async def read(self) -> DatabaseSpace | None:
-        """Return the space of the fullest server; None: no server tells it."""
+        """Return the database size and quota of the fullest etcd server, or None if no server reports them."""
         for servers in self._stores:
             if found := [each for each in await asyncio.gather(*(server.read() for server in servers)) if each]:
                 return max(
@@ -57,7 +69,7 @@ class SpaceReader:
         return None
 
     async def report_changes(self, report: Callable[[DatabaseSpace], None]) -> None:
-        """Report the space and each change of it, until the task is cancelled."""
+        """Pass etcd's database size and quota to `report`, again at each change, until the task is cancelled."""
         last = None
         async with aclosing(self):
             while True:
@@ -73,7 +85,10 @@ class SpaceReader:
 
 
 class _ServerSpaceReader:
-    """Reads the space of one server, over a connection that stays open while the server answers."""
+    """Reads the database size and quota of one etcd server.
+
+    The connection stays open while the server answers.
+    """
 
     def __init__(self, spec: StoreSpec, address: str, rules: SpaceRules, environ: Mapping[str, str]) -> None:
         self._spec = spec
@@ -103,7 +118,10 @@ class _ServerSpaceReader:
             await connection.close("its size is not needed any more")
 
     async def _request_status(self) -> Any:
-        """Return the answer to `Status`; None: this user may not ask for it, as in some versions only root may."""
+        """Return etcd's answer to the `Status` RPC, or None if this user may not call it.
+
+        In some versions only root may.
+        """
         if self._connection is None:
             self._connection = EtcdConnection(
                 address=self._address,
@@ -137,7 +155,10 @@ class _ServerSpaceReader:
         return replace(space, quota_bytes=self._quota_bytes)
 
     async def _read_metrics(self) -> DatabaseSpace | None:
-        """Store the quota on the page of metrics, and return the space that it shows; None: there is no such page."""
+        """Read the quota and database size from etcd's metrics page, or return None if there is no such page.
+
+        The quota is remembered.
+        """
         try:
             page = await fetch_page(self._address, "/metrics", tls=self._make_tls_context(), timeout_s=TIMEOUT_S) or b""
         except (OSError, OperationError) as error:

@@ -1,4 +1,4 @@
-"""Reads etcd's answer to `Status`, which has fields that the stubs do not know."""
+"""Parses etcd's answer to the `Status` RPC, including fields that the generated stubs lack."""
 
 from __future__ import annotations
 
@@ -10,11 +10,14 @@ from quaestor_actors.core.etcd.upkeep import EtcdStatus
 
 _ERRORS_FIELD: Final = 8
 _USED_BYTES_FIELD: Final = 9
-"""The number of the protobuf field `dbSizeInUse`; `_ERRORS_FIELD` is that of `errors`."""
+"""The protobuf field number of `dbSizeInUse` in etcd's `Status` answer.
+
+`_ERRORS_FIELD` is that of `errors`.
+"""
 
 
 def parse_status(status: Any) -> EtcdStatus:
-    """Return the state of a server, from its answer."""
+    """Convert etcd's answer to the `Status` RPC into an `EtcdStatus`."""
     unknown = UnknownFieldSet(status)
     fields = [(field.field_number, field.data) for field in map(unknown.__getitem__, range(len(unknown)))]
     errors = b" ".join(data for number, data in fields if number == _ERRORS_FIELD)

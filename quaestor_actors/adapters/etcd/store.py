@@ -63,29 +63,43 @@ from quaestor_actors.core.store import (
 RESPONSE_TIMEOUT_S = 2.0
 
 WRITE_TIMEOUT_S = 1.0
-"""The timeout of a write. One sent to a lost leader is never answered; an election and a retry take longer."""
+"""The timeout of a write to etcd, in seconds.
+
+A write that was sent to a lost leader is never answered; an election and a retry take longer.
+"""
 
 CONFIRMATION_TTL_DIVISOR = 3
-"""A majority gets at least the lease's time divided by this to confirm it, lest a slow disk cause failover."""
+"""The divisor of a lease's TTL that gives the minimum timeout for etcd's majority to confirm a renewal.
+
+With less time, a slow disk could cause a failover.
+"""
 
 MAX_CONFIRMATION_ATTEMPTS = 3
-"""The most attempts to confirm a renewal. The leader may change between two calls, unknown to a server."""
+"""The maximum number of attempts to have etcd's majority confirm the renewal of a lease.
+
+The leader may change between two calls, unknown to a server.
+"""
 
 MAX_PAGE_KEYS = 5_000
-"""The most keys that one call lists."""
+"""The maximum number of keys that one range request to etcd returns."""
 FIRST_PAGE_KEYS = 20
-"""The number of keys that are listed before the size of the values is known."""
+"""The number of keys in the first page of a listing, before the size of the values is known."""
 
 _REQUIRE_LEADER_METADATA = ("hasleader", "true")
-"""The metadata without which a server that is cut off from the others keeps a watch open, silently."""
+"""The gRPC metadata that makes an etcd server end a watch when it has no leader.
+
+Without it, a server that is cut off from the others silently keeps the watch open.
+"""
 
 _FIRST_KEY = b"\0"
 _OPEN_RANGE_END = b"\0"
-"""The end of a range without an end."""
+"""The value of etcd's `range_end` that means a key range has no upper bound."""
 
 
 class EtcdStore:
-    """Implements `core.store.Store`. After `close`, everything raises `StoreUnavailableError`.
+    """The implementation of `core.store.Store` on etcd.
+
+    After `close`, everything raises `StoreUnavailableError`.
 
     `StoreDeniedError` also stands for refusals that do not concern the user, such as a value that is too large.
     """
@@ -100,7 +114,7 @@ class EtcdStore:
         keep_alive_timeout_s: float | None = None,
         readable_key: str = location_key.PREFIX,
     ) -> None:
-        """Prepare the store; it opens and reads nothing before the first call.
+        """Store the settings, without connecting to etcd before the first call.
 
         Args:
             spec: The endpoints, and how to connect to them.
@@ -119,20 +133,20 @@ class EtcdStore:
         self._readable_key = readable_key.encode()
         self._addresses = tuple(join_address(host, port) for host, port in spec.endpoints)
         self._failovers = 0
-        """The number of times that the store has left an endpoint for the next one."""
+        """The number of times that the store has failed over to the next etcd endpoint."""
         self._known_versions: set[str] = set()
         self._connection: EtcdConnection | None = None
         self._has_answered = False
         """Whether the current endpoint has answered."""
         self._has_other_members = False
-        """Whether the current endpoint is known to be one of several members."""
+        """Whether the current endpoint is known to belong to an etcd cluster with several members."""
         self._is_closed = False
         self._has_safe_versions = False
-        """Whether all servers that answered are of versions that lose no data."""
+        """Whether all etcd servers that answered run versions without known data-loss bugs."""
 
     @property
     def address(self) -> str:
-        """The endpoint of the current or next call, for people."""
+        """The address of the etcd endpoint that the current or next call uses, for messages."""
         return self._addresses[self._failovers % len(self._addresses)]
 
     async def range(self, prefix: str) -> Listing:
@@ -150,7 +164,10 @@ class EtcdStore:
             first = page.kvs[-1].key + b"\0"
 
     async def iter_pages(self, prefix: str, *, page_bytes: int, revision: int = 0) -> AsyncGenerator[Listing, None]:
-        """Yield all keys that begin with the prefix, in parts of about a size, as of a revision; 0: the newest one."""
+        """Yield all keys that begin with the prefix, in pages of about `page_bytes` each.
+
+        The keys are as of `revision`, or of the newest revision if that is 0.
+        """
         first, end = _compute_prefix_range(prefix)
         key_limit = FIRST_PAGE_KEYS
         while True:
@@ -164,7 +181,7 @@ class EtcdStore:
             key_limit = max(1, min(MAX_PAGE_KEYS, 4 * key_limit, key_limit * page_bytes // page.ByteSize()))
 
     async def get(self, key: str) -> Listing:
-        """Return one key as of the newest revision (linearizable); without entries if it does not exist."""
+        """Read one key at the newest revision (linearizable), as a listing that is empty if the key is missing."""
         async with self._use_connection() as connection:
             answer = await connection.call_unary(connection.kv.Range, etcdrpc.RangeRequest(key=key.encode()))
         return Listing(revision=answer.header.revision, entries=tuple(map(_to_key_value, answer.kvs)))
@@ -233,13 +250,16 @@ class EtcdStore:
                         yield WatchBatch(revision=events[-1].mod_revision, events=events)
 
     async def grant(self, ttl_s: float) -> LeaseState:
-        """Create a lease. etcd counts in whole seconds, and grants at least a little more than its election timeout."""
+        """Create an etcd lease with at least the given time to live.
+
+        etcd counts in whole seconds, and grants at least a little more than its election timeout.
+        """
         request = etcdrpc.LeaseGrantRequest(TTL=max(1, math.ceil(ttl_s)))
         answer = await self._send_write(lambda connection: connection.lease.LeaseGrant, request)
         return LeaseState(lease=answer.ID, ttl_s=float(answer.TTL), remaining_s=float(answer.TTL))
 
     async def keep_alive(self, lease: int) -> float:
-        """Renew a lease for its whole time, and return that time.
+        """Renew a lease for its full time to live, and return that time in seconds.
 
         One server answers this call: the leader, or a previous leader. Before 3.5.13 and 3.4.31, a leader whose disk
         hangs keeps confirming leases that the others have ended under a new leader. So the store then asks a majority
@@ -260,7 +280,7 @@ class EtcdStore:
         raise StoreUnavailableError(f"{self.address} names another leader with each answer")
 
     async def lease_state(self, lease: int) -> LeaseState:
-        """Return the times of a lease.
+        """Return a lease's time to live and its remaining time.
 
         Raises:
             LeaseNotFoundError: the lease has ended.
@@ -289,7 +309,10 @@ class EtcdStore:
             await connection.close(f"the connection to {connection.address} was closed")
 
     async def redirect(self, spec: StoreSpec, *, keep_alive_timeout_s: float | None = None) -> None:
-        """Use other endpoints or credentials from now on. Calls under way and watches fail, as after an outage."""
+        """Switch to other etcd endpoints or credentials.
+
+        Calls under way and watches fail, as after an outage.
+        """
         self._spec = spec
         self._addresses = tuple(join_address(host, port) for host, port in spec.endpoints)
         self._keep_alive_timeout_s = keep_alive_timeout_s or self._timeout_s
@@ -299,7 +322,7 @@ class EtcdStore:
             await connection.close(f"the settings for {connection.address} have changed")
 
     async def explain_data_loss_risk(self) -> str:
-        """Return why this etcd may lose data, with the remedy; empty: it does not, as far as its servers tell."""
+        """Return why this etcd's version may lose data, with the remedy, or an empty text if no risk is known."""
         if not self._has_safe_versions:
             for address in self._addresses:
                 if reason := describe_etcd_data_loss_risk(await self._fetch_version_at(address), where=address):
@@ -310,7 +333,10 @@ class EtcdStore:
             return describe_etcd_data_loss_risk(await self._get_cached_version(connection), where=connection.address)
 
     async def _fetch_version_at(self, address: str) -> str:
-        """Return the version of one server; empty: it does not tell, or does not answer."""
+        """Return the version of the etcd server at an address, or an empty text if it does not report one.
+
+        The text is also empty if the server does not answer.
+        """
         connection = self._connect(address)
         try:
             return await self._get_cached_version(connection)
@@ -320,7 +346,7 @@ class EtcdStore:
             await connection.close("its version is known")
 
     async def _get_cached_version(self, connection: EtcdConnection) -> str:
-        """Return the version of a server; empty: it does not tell."""
+        """Return the version of a connection's etcd server, or an empty text if it does not report one."""
         if connection.version is None:
             connection.version = await self._request_version(connection)
         return connection.version
@@ -359,7 +385,7 @@ class EtcdStore:
             )
 
     async def _read_leader_term(self, timeout_s: float) -> int | None:
-        """Return the term of the leader that a majority follows; None: the leader is just changing."""
+        """Return the Raft term of the leader that a majority confirms, or None during a change of leader."""
         if (term := await self._read_sole_member_term()) is not None:
             return term
         async with self._use_connection(timeout_s) as connection:
@@ -375,7 +401,9 @@ class EtcdStore:
                 raise
 
     async def _read_sole_member_term(self) -> int | None:
-        """Return the term of a server that is the only member of its etcd; None: it has others, or does not tell.
+        """Return the Raft term if the server is the only member of its etcd cluster, else None.
+
+        The result is also None if the server does not list its members.
 
         No other server can replace it, so its own answer counts. A read could hang with its disk.
         """
@@ -428,7 +456,10 @@ class EtcdStore:
 
     @asynccontextmanager
     async def _use_connection(self, timeout_s: float | None = None) -> AsyncIterator[EtcdConnection]:
-        """Provide the connection for some calls. Failures become errors of `core.store`, and end the connection."""
+        """Provide the current etcd connection for an `async with` block, and fail over if a call fails.
+
+        Failures become errors of `core.store`, and end the connection.
+        """
         timeout_s = timeout_s or self._timeout_s
         connection = self._ensure_connection()
         try:
@@ -484,7 +515,7 @@ def _build_missing_lease_error(connection: EtcdConnection, lease: int) -> LeaseN
 
 
 def _compute_prefix_range(prefix: str) -> tuple[bytes, bytes]:
-    """Return the first key with a prefix, and the first key behind all of them."""
+    """Return the start and the exclusive end of the etcd key range that covers a prefix."""
     first = prefix.encode()
     if not first:
         return _FIRST_KEY, _OPEN_RANGE_END
@@ -519,7 +550,7 @@ def _build_watch_request(prefix: str, from_revision: int) -> Any:
 
 
 def _to_key_value(message: Any) -> KeyValue:
-    """Return a key from its message."""
+    """Convert etcd's protobuf message for a key into a `KeyValue`."""
     return KeyValue(
         key=_decode_text(message.key),
         value=_decode_text(message.value),
@@ -530,7 +561,7 @@ def _to_key_value(message: Any) -> KeyValue:
 
 
 def _parse_watch_event(event: Any) -> KeyValue | Deleted:
-    """Return a change from its message."""
+    """Convert an etcd watch event into a `KeyValue` or a `Deleted`."""
     if event.type == kv_pb2.Event.DELETE:
         return Deleted(key=_decode_text(event.kv.key), mod_revision=event.kv.mod_revision)
     return _to_key_value(event.kv)

@@ -51,7 +51,10 @@ from quaestor_actors.core.store_requests import (
 
 
 class StoreThread:
-    """A thread that talks to a store. Call its methods on the owner's thread; nothing is created before `start`."""
+    """A background thread that performs requests to the key-value store.
+
+    Call its methods on the owner's thread. Nothing is created before `start`.
+    """
 
     def __init__(
         self,
@@ -62,7 +65,7 @@ class StoreThread:
         on_event: Callable[[Any], None],
         on_crash: Callable[[BaseException], None],
     ) -> None:
-        """Prepare the thread.
+        """Store the settings, without starting the thread until `start` is called.
 
         Args:
             stores: At least one; `stop` closes them.
@@ -79,11 +82,14 @@ class StoreThread:
         self._loop.start()
 
     def perform(self, request: StoreRequest) -> None:
-        """Begin to perform a request; its answers go to `on_event`."""
+        """Start a store request, whose answers are passed to `on_event`."""
         self._loop.post(lambda: self._performer.begin(self._loop, request))
 
     def spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Run other work with gRPC until `stop`: a process can use gRPC on only one loop."""
+        """Run another gRPC coroutine on the store's event loop until `stop`.
+
+        A process can use gRPC on only one loop.
+        """
 
         def begin() -> None:
             self._loop.spawn(work())
@@ -105,7 +111,7 @@ class TaskSpawner(Protocol):
 
 
 class RequestPerformer:
-    """The part of `StoreThread` that runs on the event loop."""
+    """Executes store requests on an event loop, and sends their answers as events."""
 
     def __init__(
         self, stores: Sequence[Store], *, prefix: str, owner: LeaseOwner | None, on_event: Callable[[Any], None]
@@ -116,16 +122,19 @@ class RequestPerformer:
         self._owner = None if owner is None else owner_record.encode_owner(owner)
         self._send_event = on_event
         self._watch_tasks: list[asyncio.Task[None]] = []
-        """The running tasks: that of the list, or those of the watch and its last check."""
+        """The tasks that currently list or watch the keys, including the watch's last check."""
         self._log = logging.getLogger("store")
 
     @property
     def store(self) -> Store:
-        """The store in use."""
+        """The store that requests currently go to."""
         return self._stores[0]
 
     def begin(self, loop: TaskSpawner, request: StoreRequest) -> None:
-        """Begin to perform a request; a new list or watch ends the one before it."""
+        """Start a task for a store request.
+
+        A new list or watch request ends the one before it.
+        """
         match request:
             case ListAllKeys() | WatchKeys():
                 self._cancel_watch_tasks()
@@ -147,7 +156,7 @@ class RequestPerformer:
                 assert_never(request)
 
     async def close(self) -> None:
-        """End the list or watch, and close all stores."""
+        """Cancel any running listing or watch, and close all stores."""
         self._cancel_watch_tasks()
         for store in self._stores:
             await store.close()
@@ -268,13 +277,13 @@ class RequestPerformer:
             self._has_answered = True
 
     def _try_next_store(self, store: Store) -> None:
-        """Use the next store from now on, unless one has answered before."""
+        """Switch to the next configured store, unless a store has already answered once."""
         if not self._has_answered and store is self.store:
             self._stores.append(self._stores.pop(0))
 
 
 def describe_failure(number: int, error: StoreError) -> FollowingFailed:
-    """Return the event for the error of a list, a watch or a check."""
+    """Return the failure event for an error in listing, watching or checking keys."""
     compacted, refused = isinstance(error, CompactedError), isinstance(error, StoreDeniedError)
     return FollowingFailed(number=number, reason=str(error), is_compacted=compacted, is_refused=refused)
 
@@ -282,7 +291,10 @@ def describe_failure(number: int, error: StoreError) -> FollowingFailed:
 async def receive_event(
     events: asyncio.Queue[follower.FollowerEvent], state: follower.KeyFollower
 ) -> follower.FollowerEvent:
-    """Return the next event for a follower that holds no lease, and counts by the loop's clock."""
+    """Wait for the next store event of a `KeyFollower`, or return `ClockAdvanced` at its next deadline.
+
+    The follower must hold no lease, and count by the loop's clock.
+    """
     try:
         async with asyncio.timeout_at(min(follower.list_deadlines(state), default=None)):
             return await events.get()

@@ -1,4 +1,4 @@
-"""Reads an etcd's write-ahead log: who has written it, with which version, and whether there was ever a leader.
+"""Reads from etcd's write-ahead log its member, its version, and whether there was ever a leader.
 
 The format is the same in etcd 3.4 to 3.6 (`server/storage/wal`): records, each a protobuf message behind its length.
 The first two are a checksum and the identity.
@@ -26,29 +26,38 @@ _SNAPSHOT_RECORD: Final = 5
 """The type number of a snapshot record."""
 _HEAD_BYTES: Final = 65_536
 _LENGTH_MASK: Final = (1 << 56) - 1
-"""The bits of a record's length; the bits above them count its padding."""
+"""The bit mask for the length in a log record's header.
+
+The bits above it count the record's padding.
+"""
 _FOUNDING_TERM: Final = 1
-"""The term of the entries with which each founder of a cluster begins its log, before there is a leader."""
+"""The Raft term of the log entries that a new etcd cluster's members write before the first election."""
 _VERSION_PATH: Final = b"/0/version"
-"""The key of the v2 store that the request that sets the cluster's version writes, until 3.5."""
+"""The key in etcd's v2 store under which the cluster's version is set, up to etcd 3.5."""
 _VERSION_FIELD: Final = 1300
-"""The number of the field `cluster_version_set`, which that request has from 3.6 on."""
+"""The protobuf field number of `cluster_version_set`, which sets the cluster's version from etcd 3.6 on."""
 _VERSION_REQUEST_PATTERN: Final = re.compile(_VERSION_PATH + rb"|\xa2\x51")
-"""The bytes that either version request has, and few others. Decoding all records would take seconds."""
+"""The pattern that quickly finds the log records that may set the cluster's version.
+
+Both forms of that request match, and few others. Decoding all records would take seconds.
+"""
 _MAX_VERSION_RECORD_BYTES: Final = 128
 
 _VARINT_CONTINUATION_BIT: Final = 128
 
 
 class DataOwner(NamedTuple):
-    """The member that has written the data of an etcd."""
+    """The IDs of the etcd member and cluster that a data directory belongs to."""
 
     cluster_id: str
     member_id: str
 
 
 def has_log(directory: Path) -> bool:
-    """Return whether a directory has files of a log. One that exists and cannot be read may have them."""
+    """Return whether a directory contains write-ahead log files.
+
+    A directory that exists and cannot be read counts as having them.
+    """
     try:
         return any(each.suffix == ".wal" for each in directory.iterdir())
     except OSError:
@@ -56,7 +65,7 @@ def has_log(directory: Path) -> bool:
 
 
 def read_data_owner(directory: Path) -> DataOwner | None:
-    """Return the member that has written the log in a directory; None: there is no readable log."""
+    """Return the etcd member that has written the log in a directory, or None if no log is readable."""
     try:
         return next(
             filter(None, map(_parse_data_owner, islice(_iter_records(_read_head(max(directory.glob("*.wal")))), 2))),
@@ -67,7 +76,10 @@ def read_data_owner(directory: Path) -> DataOwner | None:
 
 
 def has_had_leader(directory: Path) -> bool:
-    """Return whether the member may have confirmed anything to a leader. It has if its log cannot be read."""
+    """Return whether a write-ahead log shows that its member may have confirmed anything to a leader.
+
+    A log that cannot be read counts as showing that.
+    """
     try:
         oldest = min(directory.glob("*.wal"))
         # The first file is called SEQUENCE-INDEX.wal, with zeros.
@@ -97,7 +109,9 @@ def is_log_blank(directory: Path) -> bool:
 
 
 def read_log_version(directory: Path) -> Version:
-    """Return the minor version that the newest file of a log last gives its cluster; empty: it gives none.
+    """Return the cluster's minor version as last set in the newest write-ahead log file.
+
+    The version is empty if that file sets none.
 
     Raises:
         OSError: the file cannot be read.
@@ -116,7 +130,7 @@ def read_log_version(directory: Path) -> Version:
 
 
 def _read_version(record: bytes) -> bytes:
-    """Return the version that a record gives the cluster; empty: it is another record."""
+    """Return the cluster version that a log record sets, or empty bytes for any other record."""
     fields = _parse_protobuf_fields(record)
     request = (
         _parse_protobuf_fields(_get_bytes_field(_parse_protobuf_fields(_get_bytes_field(fields, 3)), 4))
@@ -138,7 +152,7 @@ def _read_head(file: Path) -> bytes:
 
 
 def _iter_records(head: bytes | mmap.mmap) -> Iterator[bytes]:
-    """Yield the records; the file is filled with zeros behind the last one.
+    """Yield the records of a write-ahead log file, up to the zeros that follow the last one.
 
     Raises:
         struct.error: there are more records than the head has.
@@ -186,7 +200,7 @@ def _parse_protobuf_fields(message: bytes) -> dict[int, int | bytes]:
 
 
 def _parse_varint(message: bytes, at: int) -> tuple[int, int]:
-    """Return the number at a position, which has seven bits in each byte, and the position behind it."""
+    """Parse the protobuf varint at a position, and return its value and the position after it."""
     number = shift = 0
     while message[at] & _VARINT_CONTINUATION_BIT:
         number |= (message[at] & ~_VARINT_CONTINUATION_BIT) << shift

@@ -1,1 +1,1 @@
-"""Health checks of servers: by gRPC, by TCP, HTTP or command, and whether a server is idle."""
+"""Checks whether servers are healthy (by gRPC, TCP, HTTP or a command), and whether they are idle."""

@@ -52,27 +52,43 @@ from quaestor_actors.errors import OperationError
 from quaestor_actors.util.backoff import grow_delay
 
 MAX_CONNECTING_SERVICES = 128
-"""The limit for services that are asked for the first time at the same time. With thousands at once, their answers
-would come after the timeout."""
+"""The maximum number of services whose first health check may run at the same time.
+
+With thousands at once, their answers would come after the timeout.
+"""
 
 CONNECTING_TIMEOUT_S = 0.5
-"""The seconds after which a server that has not reported all services no longer blocks other connections."""
+"""The seconds after which a slow server stops counting against the limit of concurrent connects.
+
+A server counts until it has reported the health of all its services.
+"""
 
 MAX_SERVICES_PER_CONNECTION = 32
-"""The limit of services for one connection. Each may take three streams, including its load, and some servers (Kestrel)
-allow 100 by default."""
+"""The maximum number of services whose health is watched over one connection.
+
+Each may take three streams, including its load, and some servers (Kestrel) allow 100 by default.
+"""
 
 MIN_RECONNECT_DELAY_S = 0.02
-"""The delay of the first reconnect after a loss. It is short, to find a process as soon as it listens."""
+"""The delay before the first reconnect to a lost server.
+
+It is short, to find a process as soon as it listens.
+"""
 
 MAX_RECONNECT_DELAY_S = 0.5
-"""The longest delay between reconnects. Up to that, the delay is a 25th of the time since the loss."""
+"""The maximum delay between reconnects to a lost server.
+
+Up to that, the delay is a 25th of the time since the loss.
+"""
 
 MAX_RECONNECTS_PER_S = 100
-"""The limit for reconnects to all lost servers together; one takes about 1 ms of CPU time."""
+"""The maximum number of reconnects per second to all lost servers together.
+
+One reconnect takes about 1 ms of CPU time.
+"""
 
 TCP_PRECHECK_THRESHOLD = 50
-"""The number of lost servers from which the watch tries a plain TCP connection first.
+"""The number of lost servers from which each gRPC reconnect is preceded by a plain TCP connect.
 
 That takes a twentieth of the time.
 """
@@ -81,20 +97,25 @@ RECONNECT_TIMEOUT_S = 1.0
 """The seconds in which a server that has ended its connection must accept a new one, or it is lost."""
 
 FIRST_ANSWER_TIMEOUT_S = 0.5
-"""The seconds of silence after which a lost server that accepts connections again counts as busy.
+"""The seconds after which a reconnected server that has answered no health check counts as busy.
 
 This is short, because the server has to be back within the response timeout.
 """
 
 MIN_LIVENESS_TIMEOUT_S = 2.0
-"""The minimum timeout for a new connection. It is generous, because the agent kills a server that seems to hang, while
-the machine may only be overloaded."""
+"""The minimum timeout of the test connection that tells a busy server from a hung one.
+
+It is generous, because the agent kills a server that seems to hang, while the machine may only be overloaded.
+"""
 
 HEARTBEAT_JITTER = 0.25
-"""The share of its period by which a regular `Check` may come earlier."""
+"""The fraction of its interval by which a periodic health check may randomly come earlier."""
 
 FIRST_POLL_INTERVAL_S = 0.05
-"""The first poll interval for a server without `Watch` that does not serve yet. It doubles each time."""
+"""The initial interval for polling a server that has no `Watch` RPC and does not serve yet.
+
+It doubles each time.
+"""
 
 WATCH_RETRY_DELAYS_S = (1.0, 60.0)
 """The first and the longest delay before `Watch` is tried again on a server that has refused it.
@@ -111,7 +132,10 @@ once.
 
 _OTHER_PROTOCOL_PATTERN = re.compile(r"Failed parsing HTTP/2|Trying to connect an http1\.x server")
 _CLOSED_BY_PEER_PATTERN = re.compile(r"Socket closed|Connection reset by peer|Broken pipe|End of TCP stream")
-"""The errors of a connection that the server has closed. Only gRPC's texts tell why a connection failed."""
+"""The pattern of gRPC's error messages for a connection that the server has closed.
+
+Only gRPC's texts tell why a connection failed.
+"""
 
 _NO_ANSWER_CODES = frozenset(
     {grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.UNAVAILABLE}
@@ -131,15 +155,21 @@ class HealthTarget:
     address: str
     """The server's address, as `host:port`."""
     service_names: tuple[str, ...] = ()
-    """The services that must all serve; empty: the whole server, whose name is the empty string."""
+    """The services that must all be serving, or empty to check the server as a whole.
+
+    The name of the whole server is the empty string.
+    """
     credentials: Credentials | None = None
-    """A function that returns credentials for each new connection, as files may change; None: plain text."""
+    """A function that returns TLS credentials for each new connection, or None for plain text.
+
+    It is a function because the files may change.
+    """
     process: ProcessId | None = None
-    """The only process that counts, if the port is shared."""
+    """The process whose health is checked, if several processes share the port."""
 
     @property
     def server(self) -> ServerTarget:
-        """The server; targets with the same server can share a connection."""
+        """The server's address and credentials, by which targets can share a connection."""
         return self.address, self.credentials
 
 
@@ -148,11 +178,11 @@ class HealthTiming:
     """Timeouts and periods of health checks, in seconds."""
 
     response_timeout_s: float
-    """The timeout of a `Check`. A server that does not answer within it is busy or hangs."""
+    """The timeout of a `Check` RPC, after which the server counts as busy or hung."""
     heartbeat_interval_s: float
-    """The period of the `Check` that finds hung servers, whose connections stay open."""
+    """The seconds between the periodic `Check` RPCs that find hung servers, whose connections stay open."""
     check_interval_s: float = 1.0
-    """The polling period for servers without `Watch`."""
+    """The seconds between two polls of a server that has no `Watch` RPC."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -164,23 +194,26 @@ class ServiceHealth:
     detail: str
     """The reason for `health`, for users."""
     is_unknown: bool = False
-    """Whether the server answers, but reports no health: it has no such service, or requires credentials."""
+    """Whether the server answers but reports no health, as it lacks the service or requires credentials."""
     has_failed: bool = False
-    """Whether the answer makes no sense: it may come from a web server, which speaks HTTP/2, too."""
+    """Whether the check failed with an unexpected status, as from a web server that also speaks HTTP/2."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HealthReport(Generic[Key]):
-    """The health of one target."""
+    """The combined health of the services that are watched at one server."""
 
     key: Key
     health: Health
-    """SERVING if all services of the target serve, else the health of the first other service."""
+    """The overall health: SERVING if all the target's services serve, else that of the first that does not."""
     detail: str
     """The reason for `health`, for users."""
     services: tuple[ServiceHealth, ...]
     is_unknown: bool = False
-    """Whether the health of the service that decided `health` is unknown; see `ServiceHealth.is_unknown`."""
+    """Whether the server reports no health for the service that decided `health`.
+
+    See `ServiceHealth.is_unknown`.
+    """
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -190,12 +223,12 @@ class _SharedConnection(Generic[Key]):
     link: HealthLink
     task: asyncio.Task[None]
     keys_by_service: dict[str, dict[Key, None]] = field(default_factory=dict)
-    """The targets by the names of their services, in the order in which they were added."""
+    """The keys of the targets that watch each service, in the order in which they were added."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _WatchedTarget(Generic[Key]):
-    """The connection of one target."""
+    """A health-check target, with the shared connection over which it is watched."""
 
     shared_connection: _SharedConnection[Key]
     server: ServerTarget
@@ -203,7 +236,7 @@ class _WatchedTarget(Generic[Key]):
 
 
 class HealthWatch(Generic[Key]):
-    """Watches any number of targets and reports every change of their health.
+    """Watches gRPC servers, and reports every change of their health.
 
     Call all methods on the loop (`LoopThread.post`). `on_report` runs there, when a target's health is first known and
     at every change. It is never called for a target that was removed, even if a check was still running.
@@ -218,7 +251,7 @@ class HealthWatch(Generic[Key]):
         on_check: Callable[[Key, float], None] | None = None,
         may_use_other_protocol: Callable[[Key], bool] = lambda _: False,
     ) -> None:
-        """Start without targets.
+        """Create a health watch that has no targets yet.
 
         Args:
             loop: the thread.
@@ -241,7 +274,7 @@ class HealthWatch(Generic[Key]):
         self._last_reports: dict[Key, HealthReport[Key]] = {}
 
     def add(self, key: Key, target: HealthTarget) -> None:
-        """Watch a target under a key of the caller; it replaces the previous target of the key."""
+        """Start watching a target's health under the caller's key, replacing any previous target of that key."""
         self.remove(key)
         names = target.service_names or ("",)
         shared = self._find_or_open_connection(key, target, len(names))
@@ -254,7 +287,7 @@ class HealthWatch(Generic[Key]):
             self._loop.call_later(0, partial(self._report_if_changed, key))
 
     def remove(self, key: Key) -> None:
-        """Stop watching a target; no effect if the key is unknown."""
+        """Stop watching the target with this key, if there is one."""
         watched = self._watched_targets.pop(key, None)
         if watched is None:
             return
@@ -282,12 +315,15 @@ class HealthWatch(Generic[Key]):
         return None if watched is None else watched.shared_connection.link.channel
 
     def is_stream_limited(self, key: Key) -> bool:
-        """Return whether the target's server allows too few streams to keep any of them open."""
+        """Return whether a target's server allows so few concurrent streams that none may be kept open."""
         watched = self._watched_targets.get(key)
         return watched is not None and watched.shared_connection.link.is_stream_limited
 
     async def is_server_responsive(self, key: Key, timeout_s: float) -> bool:
-        """Return whether the target's server is alive, however busy it is; see `server_connection`."""
+        """Return whether a target's server answers a new connection, however busy it is.
+
+        See `server_connection`.
+        """
         watched = self._watched_targets.get(key)
         return watched is not None and await is_server_responsive(
             watched.shared_connection.link.server, timeout_s=timeout_s
@@ -350,7 +386,7 @@ class HealthWatch(Generic[Key]):
         )
 
     async def _explain_unreachable(self, address: str) -> str | None:
-        """Return why a connection to a server would fail; None: it may succeed."""
+        """Return why a quick TCP connect to a server fails, or None if a gRPC connection may succeed."""
         if len(self._lost_connections) < TCP_PRECHECK_THRESHOLD:
             return None
         host, _, port = address.rpartition(":")
@@ -396,11 +432,17 @@ class HealthWatch(Generic[Key]):
 
 
 class _HealthSessionEnded(Exception):  # noqa: N818 - it ends a session, which is no error
-    """The connection is lost; the link has recorded the reason."""
+    """A signal that the connection to the server is lost, which ends the current health session.
+
+    The link has recorded the reason.
+    """
 
 
 class HealthLink:
-    """Keeps a connection to one server, and the latest health of its services. Belongs to one asyncio loop."""
+    """Keeps a connection to one gRPC server, and tracks the latest health of its services.
+
+    It belongs to one asyncio loop.
+    """
 
     def __init__(
         self,
@@ -414,7 +456,7 @@ class HealthLink:
         on_change: Callable[[Collection[str]], None],
         on_check: Callable[[float], None],
     ) -> None:
-        """Store the settings; `run` connects.
+        """Store the settings, without connecting until `run` is called.
 
         Args:
             server: The server.
@@ -428,7 +470,7 @@ class HealthLink:
             on_check: Called with the duration of each `Check`.
         """
         self.channel: grpc.aio.Channel | None = None
-        """The current connection; other calls to the same server may use it, too."""
+        """The current gRPC channel to the server, which other calls to that server may also use."""
         self.server = server
         """The server to which the link connects."""
         self._address = server[0]
@@ -436,60 +478,66 @@ class HealthLink:
         self._timing = timing
         self._connect_limit = connect_limit
         self._held_limit: int = 0
-        """The share of the limit that this link holds now."""
+        """The number of services that this link currently counts against the limit of concurrent connects."""
         self._compute_reconnect_delay = compute_reconnect_delay
         self._explain_unreachable = explain_unreachable
         self._on_change = on_change
         self._on_check = on_check
         self._tasks_by_service: dict[str, asyncio.Task[None] | None] = {}
-        """The services, with the task that follows each during a session."""
+        """The task that watches the health of each service, or None while there is no connection."""
         self._polling_tasks: dict[str, asyncio.Task[None]] = {}
-        """The tasks that poll while a watch is silent."""
+        """The tasks that poll each service while its `Watch` stream has sent nothing yet."""
         self._health_by_service: dict[str, ServiceHealth] = {}
         self._session_tasks: asyncio.TaskGroup | None = None
         self._stub: Any = None
         self._loss_reason: str | None = None
         self._lost_at: float | None = None
         self._silence: tuple[Health, str] | None = None
-        """The health of a server that has not answered in time; None: it has."""
+        """The health and the reason to report while the server does not answer in time, else None."""
         self._answered_at = -math.inf
         self._has_answered_only_elsewhere = False
-        """Whether checks were answered only over another connection than the link's own."""
+        """Whether the server has answered a health check over a new connection, but not over this link's."""
         self.is_stream_limited = False
-        """Whether the server allows too few streams to keep any of them open."""
+        """Whether the server allows so few concurrent streams that none may be kept open."""
         self._is_dropped = False
 
     def follow_service(self, name: str) -> None:
-        """Follow the health of another service; "" is the whole server."""
+        """Start watching the health of a service, or of the whole server if the name is empty."""
         if name not in self._tasks_by_service:
             self._tasks_by_service[name] = None
             self._start_following(name)
 
     def forget_service(self, name: str) -> None:
-        """Stop following a service."""
+        """Stop watching the health of a service."""
         task = self._tasks_by_service.pop(name)
         self._health_by_service.pop(name, None)
         if task is not None:
             task.cancel()
 
     def drop(self) -> None:
-        """Make `run` end at its next step. The caller then cancels its task."""
+        """Mark the link as unused, so that `run` ends at its next step.
+
+        The caller then cancels its task.
+        """
         self._is_dropped = True
         # A timer that fires now must not start a task.
         self._session_tasks = None
 
     @property
     def is_lost(self) -> bool:
-        """Whether there is no working connection. A new one counts from its first answer on."""
+        """Whether the link has no working connection to the server.
+
+        A new connection counts as working from its first answer on.
+        """
         return self._loss_reason is not None
 
     @property
     def is_healthy(self) -> bool:
-        """Whether no problem of the server is known."""
+        """Whether the server is neither known to be unreachable nor late with an answer."""
         return self._loss_reason is None and self._silence is None
 
     def get_service_health(self, name: str) -> ServiceHealth | None:
-        """Return the health of a service that the link follows; None until it is known."""
+        """Return the latest health of a watched service, or None if it is not known yet."""
         if self._loss_reason is not None:
             # A server that listens again and answers nothing says more than the end of the last connection.
             detail = self._loss_reason if self._silence is None else self._silence[1]
@@ -500,7 +548,7 @@ class HealthLink:
         return self._health_by_service.get(name)
 
     async def run(self) -> None:
-        """Connect, follow the services until the connection is lost, and repeat, until dropped and cancelled."""
+        """Connect and watch the services' health, and reconnect after each loss, until dropped and cancelled."""
         if self._process is None:
             await self._stay_connected()
             return
@@ -535,7 +583,7 @@ class HealthLink:
             self._release_limit()
 
     def _release_limit(self) -> None:
-        """Release the link's share of the limit, so that others can connect."""
+        """Stop counting against the limit of concurrent connects, so that other links can connect."""
         size, self._held_limit = self._held_limit, 0
         if size:
             self._connect_limit.release(size)
@@ -590,7 +638,7 @@ class HealthLink:
         await self._poll(stub, name)
 
     async def _read_watch_stream(self, stub: Any, name: str) -> tuple[bool, grpc.StatusCode]:
-        """Read the watch until it ends; return whether it sent any message, and its status."""
+        """Read a service's `Watch` stream to its end, and return whether it sent anything, and its status."""
         call = stub.Watch(health_pb2.HealthCheckRequest(service=name))
         loop, timeout_s = asyncio.get_running_loop(), self._timing.response_timeout_s
         timer = loop.call_later(timeout_s, self._poll_meanwhile, stub, name)
@@ -611,7 +659,10 @@ class HealthLink:
         return has_answered, grpc.StatusCode.OK
 
     def _poll_meanwhile(self, stub: Any, name: str) -> None:
-        """Poll until the watch sends a message: a server with one thread for each watch may have none left."""
+        """Poll a service's health until its `Watch` stream sends a message.
+
+        A server with one thread for each watch may have none left.
+        """
         if self._session_tasks is not None:
             self._polling_tasks[name] = self._session_tasks.create_task(self._poll(stub, name))
 
@@ -639,7 +690,7 @@ class HealthLink:
             await asyncio.sleep(self._timing.heartbeat_interval_s * spread)
 
     async def _check(self, stub: Any, name: str) -> ServiceHealth:
-        """Return the health of a service, however long the answer takes."""
+        """Check a service's health with the `Check` RPC, without a deadline."""
         try:
             return await call_with_retry(partial(self._send_check, stub, name))
         except grpc.aio.AioRpcError as error:
@@ -669,7 +720,10 @@ class HealthLink:
             self._session_tasks.create_task(self._investigate_silence(call))
 
     async def _investigate_silence(self, call: Any) -> None:
-        """Report the server as busy or hung while this call has no answer and the server sends nothing else."""
+        """Report the server as busy or hung for as long as it leaves a health check unanswered.
+
+        This holds only while the server sends nothing else.
+        """
         loop, timeout_s = asyncio.get_running_loop(), self._timing.response_timeout_s
         delay_s = timeout_s / 2
         while not call.done():
@@ -712,7 +766,7 @@ class HealthLink:
         return True
 
     async def _keep_connected(self, channel: grpc.aio.Channel) -> None:
-        """End the session when the connection is lost.
+        """Monitor the channel's state, and end the session when the connection is lost.
 
         This is for servers without `Watch`, which have no stream that breaks.
         """
@@ -745,7 +799,7 @@ class HealthLink:
             self._release_limit()
 
     def _record_answer(self, *names: str) -> None:
-        """Record that the server has answered, for these services."""
+        """Record that the server is responsive, and report a possible change in the named services' health."""
         was_well = self.is_healthy
         self._answered_at = asyncio.get_running_loop().time()
         self._silence = None
@@ -773,7 +827,7 @@ class HealthLink:
 
 
 def is_other_protocol(detail: str) -> bool:
-    """Return whether a connection has failed, by this text, because the server's answer is no HTTP/2."""
+    """Return whether a gRPC error message says that the server answered in a protocol other than HTTP/2."""
     return _OTHER_PROTOCOL_PATTERN.search(detail) is not None
 
 

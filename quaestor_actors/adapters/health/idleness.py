@@ -26,12 +26,15 @@ from quaestor_actors.errors import OperationError
 from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc
 
 REPORT_LOAD_TIMEOUT_S = 1.0
-"""The timeout of one `ReportLoad`."""
+"""The timeout of one `ReportLoad` call, which asks a server for its load."""
 
 FAST_POLL_PERIOD_S = 2.0
 FAST_POLL_INTERVAL_S = 0.1
 SLOW_POLL_INTERVAL_S = 0.5
-"""The seconds between two polls, during the first `FAST_POLL_PERIOD_S` seconds and after them."""
+"""The seconds between two load polls of a server that is still busy after `FAST_POLL_PERIOD_S`.
+
+Until then, `FAST_POLL_INTERVAL_S` applies.
+"""
 
 MAX_POLLS_PER_S = 500
 """The maximum polls per second of all servers together. With more servers, the intervals grow."""
@@ -41,16 +44,16 @@ Key = TypeVar("Key", bound=Hashable)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IdleTarget:
-    """The server to poll."""
+    """A server that is polled until it has no running requests."""
 
     address: str
     """The server's address, as `host:port`."""
     service_names: tuple[str, ...] = ()
     """The services that must all be idle. Without any, the server counts as idle at once."""
     scope: str = ""
-    """The scope in every `ReportLoad`."""
+    """The scope of the service names, which is sent in every `ReportLoad` request."""
     credentials: Credentials | None = None
-    """The credentials for the connection; None: plain text."""
+    """The credentials for the connection, or None for plain text."""
 
     @property
     def server(self) -> ServerTarget:
@@ -66,7 +69,7 @@ class IdlenessWatch(Generic[Key]):
     """
 
     def __init__(self, *, loop: LoopThread, on_idle: Callable[[Key, str], None]) -> None:
-        """Start without servers."""
+        """Create a poller that has no servers yet."""
         self._loop = loop
         self._on_idle = on_idle
         self._tasks: dict[Key, asyncio.Task[None]] = {}
@@ -78,7 +81,7 @@ class IdlenessWatch(Generic[Key]):
         self._tasks[key] = self._loop.spawn(self._report_when_idle(key, target))
 
     def remove(self, key: Key) -> None:
-        """Stop polling a server; no effect if the key is unknown."""
+        """Stop polling the server with this key, if there is one."""
         task = self._tasks.pop(key, None)
         if task is None:
             return

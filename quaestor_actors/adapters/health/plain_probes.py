@@ -50,10 +50,13 @@ from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.directory_names import find_retargeted_links, substitute_link_targets
 
 MAX_CONCURRENT_CHECKS = 32
-"""The limit of simultaneous checks. Others wait, and their timeouts start after the wait."""
+"""The maximum number of health checks that run at the same time.
+
+Others wait, and their timeouts start after the wait.
+"""
 
 MAX_SLOT_HOLD_S = 1.0
-"""The seconds after which a running check frees its slot among the simultaneous checks.
+"""The seconds after which a running check no longer counts toward `MAX_CONCURRENT_CHECKS`.
 
 Otherwise the hung members of one agent would delay the checks of all.
 """
@@ -61,7 +64,9 @@ Otherwise the hung members of one agent would delay the checks of all.
 STARTUP_MIN_DELAY_S = 0.02
 
 STARTUP_MAX_DELAY_S = 1.0
-"""The first and the longest delay between two checks of a target that has not served yet.
+"""The longest delay between two health checks of a target that has not served yet.
+
+The first delay is `STARTUP_MIN_DELAY_S`.
 
 The delay doubles after each check, and never exceeds the target's interval.
 """
@@ -69,7 +74,10 @@ The delay doubles after each check, and never exceeds the target's interval.
 COMMAND_STARTUP_MIN_DELAY_S = 0.1
 
 COMMAND_STARTUP_MAX_DELAY_S = 2.0
-"""The first and the longest startup delay for commands. Running a command costs more than connecting."""
+"""The longest delay between two command checks of a target that has not served yet.
+
+The first delay is `COMMAND_STARTUP_MIN_DELAY_S`. Running a command costs more than connecting.
+"""
 
 UNREACHABLE_MAX_DELAY_S = 1.0
 """The longest delay between checks of an unreachable server. A refused connection costs almost nothing."""
@@ -77,7 +85,10 @@ UNREACHABLE_MAX_DELAY_S = 1.0
 DISCARD_MAX_BYTES = 65_536
 
 DISCARD_TIMEOUT_S = 0.2
-"""The limits for reading and discarding the rest of an answer. A server whose answer is cut off logs errors."""
+"""The time limit for reading and discarding the rest of an HTTP response.
+
+`RESPONSE_DISCARD_MAX_BYTES` is the size limit. A server whose response is cut off logs errors.
+"""
 
 OUTPUT_TAIL_BYTES = 4_096
 """The number of bytes kept from the end of a command's output, to quote its last line."""
@@ -98,11 +109,11 @@ Key = TypeVar("Key", bound=Hashable)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CheckResult:
-    """The result of one check."""
+    """The result of one health check."""
 
     health: Health
     detail: str
-    """The reason, as one printable line for users."""
+    """The reason for the health result, as one printable line for users."""
 
 
 Check = Callable[[], Awaitable[CheckResult]]
@@ -113,7 +124,10 @@ class PlainTarget:
     """The target of a TCP, HTTP or command probe, with its interval and timeout."""
 
     spec: ProbeSpec
-    """The probe, of kind tcp, http or exec. The fields below replace its interval and timeout."""
+    """The configuration of the probe, whose kind is tcp, http or exec.
+
+    The fields below replace its interval and timeout.
+    """
     host_name: str
     port: int | None = None
     """The port to check. Only a command probe may have none."""
@@ -124,18 +138,21 @@ class PlainTarget:
     environment: Mapping[str, str] = field(default_factory=dict, repr=False)
     """The variables that are added to the environment of a command. They may hold secrets."""
     working_directory: str | None = None
-    """The working directory of a command; None: that of this process."""
+    """The working directory of a probe command, or None for that of this process."""
     links: tuple[tuple[str, str], ...] = ()
-    """The symlinks in a command's paths, each with the target directory to use even if the link changes."""
+    """The symlinks in a probe command's paths, each paired with the directory that it pointed to.
+
+    That directory is used even if the link changes.
+    """
     use_tls: bool = False
     """Whether an http probe uses HTTPS and requires a trusted certificate for `host_name`."""
     tls: ClientTls = field(default_factory=ClientTls)
     """The TLS settings that apply with `use_tls`."""
     process: ProcessId | None = None
-    """The process to check when several share the port; None: the port is not shared."""
+    """The process to check when several share the port, or None if the port is not shared."""
 
     def __post_init__(self) -> None:
-        """Check the kind and the port.
+        """Validate that the probe is tcp, http or exec, and has a port if it needs one.
 
         Raises:
             ValueError: The kind is none of the three, or the port is missing.
@@ -160,7 +177,10 @@ class PlainProbes(Generic[Key]):
         on_report: Callable[[HealthReport[Key]], None],
         on_check: Callable[[Key, float], None] | None = None,
     ) -> None:
-        """Start without targets; `on_check` gets the target and the duration of each check, answered or not."""
+        """Create a health checker that has no targets yet.
+
+        `on_check` gets the target and the duration of each check, answered or not.
+        """
         self._loop = loop
         self._on_report = on_report
         self._on_check = on_check
@@ -252,12 +272,12 @@ class PlainProbes(Generic[Key]):
 
 
 class PlainProbe:
-    """Checks one target again and again. Belongs to one asyncio loop."""
+    """Checks the health of one target periodically, on one asyncio loop."""
 
     def __init__(
         self, *, target: PlainTarget, check: Check, phase_offset: float, on_result: Callable[[CheckResult], None]
     ) -> None:
-        """Store the settings; `run` then checks the target until it is cancelled.
+        """Store the target and the callbacks, without checking anything until `run` is called.
 
         Args:
             target: What to check, and how often.
@@ -298,7 +318,7 @@ class PlainProbe:
 
 
 async def _check_through_relay(relay: ProcessRelay, target: PlainTarget, check: Check) -> CheckResult:
-    """Check the one process to which a relay leads."""
+    """Run a health check through a relay, which reaches one of the processes that share a port."""
     if (obstacle := await relay.explain_unreachable()) is not None:
         where = join_address(target.host_name, target.port or 0)
         return CheckResult(health=Health.UNREACHABLE, detail=f"{obstacle} (connection to {where})")
@@ -316,7 +336,10 @@ async def _check_http_target(target: PlainTarget, port: int) -> CheckResult:
 
 
 def _compute_phase_offset(key: Hashable) -> float:
-    """Return a number from 0 to 1 that depends only on the key. Unlike `hash`, it is the same in every process."""
+    """Return a number from 0 to 1, derived from a target's key, that staggers the health checks.
+
+    Unlike `hash`, it is the same in every process.
+    """
     return zlib.crc32(repr(key).encode()) / 2**32
 
 
@@ -332,12 +355,12 @@ async def check_tcp_connect(host_name: str, port: int, *, timeout_s: float) -> C
 
 
 def _build_timeout_result(timeout_s: float) -> CheckResult:
-    """Return the verdict of a check that got no answer in time."""
+    """Return the result of a health check that got no answer in time."""
     return CheckResult(health=Health.TIMEOUT, detail=f"no answer within {timeout_s:g} s")
 
 
 def _build_unreachable_result(host_name: str, port: int, error: OSError) -> CheckResult:
-    """Return the verdict of a check whose connection failed or broke."""
+    """Return the result of a health check whose connection failed or broke."""
     return CheckResult(
         health=Health.UNREACHABLE,
         detail=f"{describe_connection_error(error)} (connection to {join_address(host_name, port)})",
@@ -390,7 +413,7 @@ def _build_http_request(host_name: str, port: int, path: str) -> bytes:
 
 
 async def _read_status_line(reader: asyncio.StreamReader) -> bytes:
-    """Return the first line with its line break, or whatever the server sent instead."""
+    """Read the status line of an HTTP response with its line break, or whatever came instead."""
     try:
         return await reader.readuntil(b"\n")
     except asyncio.IncompleteReadError as error:
@@ -417,7 +440,9 @@ def _judge_status_line(path: str, line: bytes) -> CheckResult:
 
 
 _abandoned_starts: dict[tuple[str, str | None], tuple[bounded.BackgroundCall[subprocess.Popen[bytes]], str]] = {}
-"""The command starts that outlasted their check, by command and directory, each with its awaited path.
+"""The attempts to start a probe command that were still blocked when their check ended.
+
+The key is the command and its directory. Each value includes the path for which the start waits.
 
 They are kept in the module because a failing member gets a new probe for each check.
 """
@@ -480,7 +505,10 @@ class CommandProbe:
         return _judge_command(self._running_command)
 
     async def _start_on_thread(self) -> subprocess.Popen[bytes]:
-        """Start the command on a thread, after any start left from an earlier check, so that none pile up."""
+        """Start the probe command on a thread.
+
+        A start left from an earlier check is awaited first, so that none pile up.
+        """
         key, self._is_starting = (self._command, self._working_directory), True
         if (late := _abandoned_starts.get(key)) is not None:
             self._awaited_path = late[1]
@@ -577,7 +605,10 @@ class _RunningCommand:
 
     @property
     def exit_code(self) -> int:
-        """The exit code, like `subprocess.Popen.returncode`; negative: the signal that killed it."""
+        """The command's exit code, or the negated number of the signal that killed it.
+
+        This is the same as `subprocess.Popen.returncode`.
+        """
         return self._process.returncode
 
     def kill(self) -> None:

@@ -1,1 +1,4 @@
-"""The keeper of etcd, for clusters and for groups: it founds, joins, repairs and compacts it. `core.etcd` decides."""
+"""The keeper, which founds, joins, repairs and compacts the etcd of a cluster or of groups.
+
+The decisions are made in `core.etcd`.
+"""

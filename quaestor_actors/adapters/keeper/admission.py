@@ -28,7 +28,10 @@ MEMBER_CHANGE_TIMEOUT_S = 6.0
 
 
 class Admitter:
-    """Changes the members of etcd for a newcomer. It runs on the host of the server, or on that of the newcomer."""
+    """Adds a new host to the members of etcd.
+
+    It runs on the host of the admitting server, or on the new host.
+    """
 
     def __init__(self, server: EtcdHost, store: EtcdAdminClient, local_etcd: LocalEtcd, others: OtherHosts) -> None:
         """Store the admitting server, a client for it, this host's etcd, and the client for the other hosts."""
@@ -80,16 +83,19 @@ class Admitter:
 
 
 def build_invitation_key(newcomer: EtcdHost, server: EtcdHost, this: EtcdHost) -> str:
-    """Return the key of an invitation. It is per server, as another one may list the previous member."""
+    """Return the key under which the admission of a new host by one etcd server is recorded.
+
+    The key is per server, because another server may still list the previous member.
+    """
     return newcomer.url if server == this else f"{newcomer.url} at {server.url}"
 
 
 def build_membership(members: Sequence[ListedMember], newcomer: EtcdHost) -> NewMembership:
-    """Return the initial cluster and the member id of a host that is already among the members."""
+    """Return etcd's `--initial-cluster` value and the member id for a newly added host."""
     (own,) = (each for each in members if each.is_at(newcomer.url))
     return NewMembership(format_initial_cluster(members, newcomer.url, newcomer.address), own.member_id)
 
 
 def explain_refusal(server: EtcdHost, error: StoreError | CannotJoinError) -> str:
-    """Return the message that says why a server has not admitted this host."""
+    """Return the message that says why an etcd server has not added this host as a member."""
     return f"{server.address} cannot take this host in: {error}"

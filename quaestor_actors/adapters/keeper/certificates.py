@@ -17,7 +17,9 @@ _LOOPBACK_ADDRESSES = ("localhost", "127.0.0.1")
 
 
 def write_certificates(directory: Path, *, host_name: str, cookie_file: Path | None) -> None:
-    """Write the certificates into etcd's data directory, unless it has them for this cookie and these addresses.
+    """Write this host's TLS certificates into etcd's data directory, unless they are up to date.
+
+    They are up to date if they were made for this cookie and these addresses.
 
     Args:
         directory: the data directory.
@@ -46,5 +48,8 @@ def write_certificates(directory: Path, *, host_name: str, cookie_file: Path | N
 
 
 def _compute_stamp(cookie: bytes, addresses: Iterable[str], contents: Iterable[bytes]) -> bytes:
-    """Return a digest of the files and their inputs. It also reveals a file that a power cut has torn."""
+    """Return a digest of the certificate files, the cookie and the addresses.
+
+    It also reveals a file that a power cut has torn.
+    """
     return hashlib.sha256(repr((cookie, sorted(addresses), *contents)).encode()).hexdigest().encode()

@@ -1,4 +1,4 @@
-"""The etcd of a cluster, as its flags describe it."""
+"""Reads the description of a cluster's etcd from etcd's command-line flags."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from quaestor_actors.core.etcd.upkeep import MAX_HISTORY_REVISIONS, UpkeepRules
 
 
 def parse_local_etcd(flags: Mapping[str, str], *, directory: Path, owner: tuple[int, int] | None) -> LocalEtcd:
-    """Return this host's etcd member as etcd's flags describe it, including the derived flags.
+    """Build the description of this host's etcd member from etcd's flags, including derived ones.
 
     Args:
         flags: their values by name.

@@ -1,4 +1,6 @@
-"""The other hosts of a cluster's etcd. They have no port besides etcd's two, so the keeper asks the etcds themselves.
+"""The keeper's client for the other hosts of a cluster's etcd.
+
+The hosts have no port besides etcd's two, so the keeper asks the etcds themselves.
 
 A host whose etcd has not started answers at its port for peers (`waiting_port`). An etcd does not know which hosts its
 configuration names, so each keeper writes that into a key.
@@ -35,13 +37,19 @@ if TYPE_CHECKING:
     from quaestor_actors.adapters.etcd.members import EtcdAdminClient
 
 HOSTS_KEY_PREFIX: Final = "quaestor/etcd/hosts/"
-"""The prefix of one key per member id. Its value has the URLs of that member's configured hosts."""
+"""The prefix of the etcd keys in which each member publishes the URLs of its configured hosts.
+
+The member id follows the prefix.
+"""
 RESPONSE_TIMEOUT_S: Final = 1.0
 _TWO_MEMBERS: Final = 2
 
 
 class ClusterHosts:
-    """Implements `OtherHosts` for a cluster."""
+    """The keeper's client for the other hosts of a cluster, which queries their etcd servers.
+
+    It implements `OtherHosts`.
+    """
 
     def __init__(
         self,
@@ -98,7 +106,10 @@ class ClusterHosts:
         )
 
     def _record_own_membership(self, known: EtcdClusterView, host: EtcdHost, ticket: str) -> None:
-        """Record that this host is a member, or was added with etcdctl, whatever the others have configured."""
+        """Record on disk that another host's etcd lists this host as a member, if it does.
+
+        The member may have been added with etcdctl. It counts whatever the other hosts have configured.
+        """
         if (own := known.find_member(self._local_etcd.this_host.url)) is None:
             return
         self._local_etcd.files.record_listed_as_member()
@@ -109,7 +120,10 @@ class ClusterHosts:
     async def _fetch_members_and_hosts(
         self, known: EtcdClusterView, host: EtcdHost
     ) -> tuple[Sequence[ListedMember] | None, Mapping[str, str]]:
-        """Return a server's members (None if it has no majority) and the hosts in its host's configuration."""
+        """Fetch the member list of another host's etcd, and the hosts in that host's configuration.
+
+        The member list is None if that etcd has no majority.
+        """
         addresses = {each.url: each.address for each in self._local_etcd.hosts}
         # Without a key, such as that of an earlier version, the members stand for the list.
         named = {addresses.get(each.host.url, each.name): each.host.url for each in known.members}
@@ -126,7 +140,7 @@ class ClusterHosts:
             return None, named
 
     async def admit(self, host: EtcdHost, ticket: str) -> NewMembership | None:
-        """Add this host as a member through another host's etcd; return None if that does not answer.
+        """Add this host as a member through another host's etcd, or return None if it does not answer.
 
         Raises:
             CannotJoinError: it refuses.
@@ -151,7 +165,10 @@ class ClusterHosts:
             raise CannotJoinError(explain_refusal(host, error)) from error
 
     async def defragment(self, host: EtcdHost, *, is_quiet: bool) -> bool | None:
-        """Defragment a host's database if needed; return whether it then has free space, or None if unknown."""
+        """Defragment a host's etcd database if needed, and return whether it then has free space.
+
+        The result is None if that is unknown.
+        """
         from quaestor_actors.adapters.keeper.maintenance import defragment  # noqa: PLC0415 - as in `_get_client`
 
         known = await fetch_members(host.url, self._local_etcd.tls)
@@ -192,7 +209,7 @@ class ClusterHosts:
         return build_invitation_key(self._local_etcd.this_host, server, self._local_etcd.this_host)
 
     def _get_client(self, member: ListedMember) -> EtcdAdminClient | None:
-        """Return the cached or a new client for a member; None if the member has never served."""
+        """Return a cached or new client for an etcd member, or None if the member has never served."""
         url = next(filter(None, map(parse_url, member.client_urls)), None)
         if url is None:
             return None

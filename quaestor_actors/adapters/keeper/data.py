@@ -1,4 +1,4 @@
-"""The files of an etcd that quaestor keeps: its data, the keeper's records in it, and what it waits for."""
+"""Reads and writes the files of a managed etcd: its data directory and the keeper's state files."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ _UNTIL_NEXT_START = "until the next start"
 
 
 class EtcdFiles:
-    """The directory of one etcd. Methods that write raise `OSError`."""
+    """The data directory and the keeper's state files of one etcd.
+
+    Methods that write raise `OSError`.
+    """
 
     def __init__(
         self, directory: Path, *, data: Path, etcd: Path, log: Path | None = None, owner: tuple[int, int] | None = None
@@ -58,7 +61,10 @@ class EtcdFiles:
         self.create_directories()
 
     def create_directories(self) -> None:
-        """Create the directories, accessible only to their owner, and a ticket if there is no data."""
+        """Create etcd's directories, and a random ticket that identifies this host while it has no data.
+
+        The directories are accessible only to their owner.
+        """
         with access_as(self._owner):
             for each in (self.directory, self._data_directory):
                 each.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -67,7 +73,10 @@ class EtcdFiles:
 
     @property
     def has_database_without_log(self) -> bool:
-        """Whether etcd's database is left without its log. A new member must not begin with it."""
+        """Whether etcd's database exists without its write-ahead log.
+
+        A new member must not begin with such a database.
+        """
         with access_as(self._owner):
             return has_lost_log(self.etcd, self.wal_directory)
 
@@ -93,17 +102,20 @@ class EtcdFiles:
 
     @property
     def invitations(self) -> dict[str, str]:
-        """The tickets of the members that this host has added, each under a key that names the member."""
+        """The join tickets of the hosts that this host has added to etcd, each under a key for the host."""
         found: dict[str, str] = json.loads(self._read_file(self._invitations_file) or "{}")
         return found
 
     def record_invitation(self, key: str, ticket: str) -> None:
-        """Record that a member is about to be added, and for which ticket."""
+        """Record the join ticket of a host that is about to be added to etcd."""
         self._write_or_remove(self._invitations_file, json.dumps(self.invitations | {key: ticket}))
 
     @property
     def was_listed_as_member(self) -> bool:
-        """Whether this host, without data, has found itself among the members of etcd. It keeps that place."""
+        """Whether this host, while it had no data, found itself in etcd's member list.
+
+        It then keeps that place.
+        """
         return bool(self._read_file(self._listed_file))
 
     def record_listed_as_member(self) -> None:
@@ -126,7 +138,10 @@ class EtcdFiles:
         return bool(self._read_file(self._plain_port_file))
 
     def record_plain_port(self, *, is_ending: bool) -> None:
-        """Record that etcd listens without TLS: from its next start on, or only until then."""
+        """Record that etcd listens for the other hosts without TLS.
+
+        This applies from its next start on, or with `is_ending` only until then.
+        """
         self._write_or_remove(self._plain_port_file, _UNTIL_NEXT_START if is_ending else "yes")
 
     def count_crashes(self, *, has_crashed: bool) -> int:
@@ -136,7 +151,10 @@ class EtcdFiles:
         return len(crash_dots)
 
     def record_start(self, *, is_alone: bool) -> None:
-        """Record that etcd starts now. The file `alone_file` stays: etcd may be killed before it drops the others."""
+        """Record in the state files that etcd starts now.
+
+        The file `sole_survivor_file` stays, because etcd may be killed before it drops the other members.
+        """
         start = str(os.getpid())
         self._write_or_remove(self.alone_file, start if is_alone else "")
         if self._read_file(self._plain_port_file) == _UNTIL_NEXT_START:
@@ -146,7 +164,10 @@ class EtcdFiles:
 
     @property
     def has_started_alone(self) -> bool:
-        """Whether the last start has acted on the file `alone_file`, which is still there."""
+        """Whether etcd was last started without the other hosts, because of `sole_survivor_file`.
+
+        It is true only while that file still exists.
+        """
         return self._read_file(self.alone_file) == self.last_start_id != ""
 
     def record_serving(self) -> None:

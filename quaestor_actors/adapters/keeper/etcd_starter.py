@@ -1,4 +1,4 @@
-"""Starts the etcd of a cluster: `adapters.keeper` finds the other hosts, and then this process becomes etcd.
+"""Starts a cluster's etcd by finding the other hosts and then replacing this process with etcd.
 
 It runs as `python -m quaestor_actors.adapters.etcd_with_others ETCD ARGUMENT...` in the member's own process. It has
 the cluster's user until then, because etcd's user may not be able to read this program.
@@ -80,7 +80,10 @@ def main(program: str, arguments: list[str]) -> None:
 
 
 def _prepare_client(kept: LocalEtcd, flags: Mapping[str, str], options: EtcdStartOptions) -> StoreSpec:
-    """Return how the cluster connects to its etcd. Its certificates may have been lost with the data."""
+    """Return the settings with which the cluster connects to its etcd.
+
+    The certificates are written again if needed, because they may have been lost with the data.
+    """
     cluster = store_file.read_stores(Path(options.directory)) if options.directory else None
     if has_cookie_tls(flags) and cluster is not None:
         # Imported only where it is needed, as it delays the start.

@@ -15,7 +15,7 @@ from quaestor_actors.core.etcd.membership import ListedMember
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocalEtcd:
-    """The member of an etcd on this host."""
+    """The etcd member on this host, with its files, its TLS settings and the list of all hosts."""
 
     this_host: EtcdHost
     hosts: tuple[EtcdHost, ...]
@@ -30,16 +30,19 @@ class LocalEtcd:
 
     @property
     def other_hosts(self) -> tuple[EtcdHost, ...]:
-        """The other hosts."""
+        """All hosts of the etcd except this one."""
         return tuple(each for each in self.hosts if each.address != self.this_host.address)
 
     def find_host(self, member: ListedMember) -> EtcdHost:
-        """Return the configured host of a member, or else the host as the member names itself."""
+        """Return the configured host of an etcd member, or else one built from the member's own entry."""
         listed = (each for each in self.hosts if member.is_at(each.url))
         return next(listed, member.host if member.name else EtcdHost(member.peer_urls[0], member.peer_urls[0]))
 
     def belongs_to_other_host(self, member: ListedMember) -> bool:
-        """Return whether a member is at the address of another host. If this host has its data, that is a copy."""
+        """Return whether an etcd member is at the address of another configured host.
+
+        If this host has that member's data, the data is a copy.
+        """
         return member.is_at(*(each.url for each in self.other_hosts))
 
 
@@ -47,7 +50,7 @@ class NewMembership(NamedTuple):
     """What a newly admitted member needs to start: the initial cluster and its id."""
 
     initial_cluster: str
-    """All members, as `name=url,...`."""
+    """The value of etcd's `--initial-cluster` flag, which lists all members as `name=url,...`."""
     member_id: str
 
 
@@ -61,17 +64,20 @@ class OtherHosts(Protocol):
         """Return the state of a host's etcd, or the reason why the host does not answer."""
 
     async def admit(self, host: EtcdHost, ticket: str) -> NewMembership | None:
-        """Ask a host to add this host as a member; return None if it does not answer.
+        """Ask another host to add this host to etcd, and return None if it does not answer.
 
         Raises:
             CannotJoinError: it refuses.
         """
 
     async def defragment(self, host: EtcdHost, *, is_quiet: bool) -> bool | None:
-        """Have a host defragment if needed; return whether it then has free space, or None if unknown."""
+        """Have a host defragment its etcd if needed, and return whether it then has free space.
+
+        The result is None if that is unknown.
+        """
 
     async def announce_hosts(self, own: ListedMember, members: Sequence[ListedMember]) -> Collection[str]:
-        """Publish this host's list of hosts, and return the members known to have published theirs later.
+        """Publish this host's list of hosts, and return the ids of the members with a newer list.
 
         Raises:
             StoreError: that has failed.
@@ -79,7 +85,7 @@ class OtherHosts(Protocol):
 
 
 async def fetch_host_reports(others: OtherHosts, hosts: Iterable[EtcdHost]) -> dict[str, HostReport | NoReport]:
-    """Return the report of each host by its address."""
+    """Fetch the state of each host's etcd, and return the reports by address."""
     asked = {host.address: host for host in hosts}
     return dict(zip(asked, await asyncio.gather(*map(others.fetch_report, asked.values())), strict=True))
 

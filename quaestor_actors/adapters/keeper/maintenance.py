@@ -1,4 +1,4 @@
-"""Maintains the etcd on this host: keeps it small, and lets `MembershipMaintainer` maintain its membership."""
+"""Compacts and defragments the etcd on this host, and runs the checks of its membership."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ COMPACTION_DELAY_S: Final = 0.01
 UNHEALTHY_CHECK_INTERVAL_S: Final = 1.0
 """The seconds between two checks while etcd does not serve."""
 MIN_MEMBER_CHECK_INTERVAL_S: Final = 0.5
-"""The minimum seconds between two checks of the members."""
+"""The minimum seconds between two checks of etcd's member list."""
 
 
 class EtcdMaintainer:
@@ -31,10 +31,10 @@ class EtcdMaintainer:
     def __init__(self, store: EtcdAdminClient, rules: UpkeepRules) -> None:
         """Store the client for this host's server, and the server's limits."""
         self.members: MembershipMaintainer | None = None
-        """The maintainer of the membership; None: this is the only server, and always will be."""
+        """The maintainer of etcd's membership, or None if this will always be the only server."""
         self._store, self._rules = store, rules
         self._upkeep: UpkeepState | None = None
-        """The state of compaction and defragmentation; None: this server does not lead."""
+        """The state of compaction and defragmentation, or None if this server is not etcd's leader."""
         self._status: EtcdStatus | None = None
         self._status_checked_event = asyncio.Event()
         self._flush_requested_event = asyncio.Event()
@@ -52,7 +52,10 @@ class EtcdMaintainer:
                 await asyncio.sleep(delay_s)
 
     async def _check_server(self) -> float:
-        """Check the server, do the upkeep if it leads, and return the delay before the next check."""
+        """Check the etcd server, and return the seconds until the next check.
+
+        If the server is etcd's leader, this also compacts and defragments as needed.
+        """
         try:
             self._status = await self._store.read_status()
         except StoreError as error:
@@ -122,7 +125,10 @@ class EtcdMaintainer:
 
     @contextmanager
     def _catch_and_log_errors(self, task: str) -> Iterator[None]:
-        """Log each new reason for which a task fails. The next check tries again."""
+        """Catch the etcd and OS errors of a maintenance task, and log each one that is new.
+
+        The next check tries again.
+        """
         try:
             yield
         except (StoreError, OSError) as error:

@@ -36,13 +36,19 @@ if TYPE_CHECKING:
 MEMBER_CHECK_INTERVAL_S: Final = 30.0
 """The seconds between two checks of the members while they need no correction."""
 UNSTARTED_MEMBER_GRACE_S: Final = 600.0
-"""The seconds for which a member that never ran is kept: an operator may add it before its host."""
+"""The seconds for which an etcd member that has never run is kept in the member list.
+
+An operator may add the member before its host.
+"""
 RESTART_RETRY_S: Final = 60.0
-"""The seconds after which a restart that has not happened is requested again."""
+"""The seconds after which a restart of etcd is requested again if it has not happened."""
 
 
 class MembershipMaintainer:
-    """Repairs this host's member, and removes those of hosts that have left. It raises `StoreError` and `OSError`."""
+    """Repairs this host's etcd member, and removes the members of hosts that have left.
+
+    Its methods raise `StoreError` and `OSError`.
+    """
 
     def __init__(
         self,
@@ -70,21 +76,24 @@ class MembershipMaintainer:
         self._store, self._restart_etcd = store, restart
         self._member_id = ""
         self._unstarted_since_by_id: dict[str, float] = {}
-        """The members that have never run, each with the time when it was first seen."""
+        """The time at which each etcd member that has never run was first seen, by member id."""
         self._start_id = ""
-        """The id of the etcd start to which the next three fields refer."""
+        """The id of etcd's current run, which shows when etcd has restarted.
+
+        The next three fields refer to that run.
+        """
         self._is_data_compared = False
         self._next_member_check_at = self._next_restart_at = -inf
         self._log = logging.getLogger("etcd")
 
     def update_hosts(self, local_etcd: LocalEtcd, other_hosts: OtherHosts) -> None:
-        """Continue with another list of hosts, or another client for them."""
+        """Replace the list of etcd's hosts and the client for the other hosts."""
         if local_etcd.hosts != self.local_etcd.hosts:
             self._next_member_check_at = -inf
         self.local_etcd, self.other_hosts = local_etcd, other_hosts
 
     def is_own_server(self, status: EtcdStatus) -> bool:
-        """Return whether a server is the one that has this host's data."""
+        """Return whether the etcd server that sent a status is the one that runs on this host's data."""
         if status.member_id != self._member_id:
             self._member_id = self.local_etcd.files.read_state().member_id
         return status.member_id == self._member_id
@@ -94,7 +103,10 @@ class MembershipMaintainer:
         return isinstance(await fetch_members(host.url, self.local_etcd.tls), EtcdClusterView)
 
     async def check(self, status: EtcdStatus | None) -> None:
-        """Run the checks that are due; `status` is that of this host's etcd, or None if it does not answer."""
+        """Run the checks of etcd's membership and data that are due.
+
+        `status` is that of this host's etcd, or None if it does not answer.
+        """
         if (start := self.local_etcd.files.last_start_id) != self._start_id:
             self._start_id, self._is_data_compared, self._next_member_check_at, self._next_restart_at = (
                 start,
@@ -157,7 +169,10 @@ class MembershipMaintainer:
             self._update_problem(problem, reports)
 
     def _use_plain_port(self, own: ListedMember | None, members: Sequence[ListedMember]) -> bool:
-        """Restart etcd without peer TLS if the others list it without; return whether that was needed."""
+        """Restart etcd without peer TLS if the other hosts list it without TLS.
+
+        Return whether that was needed.
+        """
         if (
             own is None
             or self.local_etcd.files.has_plain_port
@@ -169,7 +184,10 @@ class MembershipMaintainer:
         return True
 
     async def _correct_members(self, status: EtcdStatus) -> bool:
-        """Make the next change that brings etcd's members nearer to the hosts; return whether none is needed."""
+        """Make the next change that aligns etcd's member list with the configured hosts.
+
+        Return whether no change is needed.
+        """
         local_etcd, members = self.local_etcd, await self._store.list_members()
         own = next((each for each in members if each.member_id == status.member_id), None)
         if own is None or self._use_plain_port(own, members):
@@ -219,7 +237,10 @@ class MembershipMaintainer:
             )
 
     async def _compare_data_with_others(self, status: EtcdStatus) -> None:
-        """Compare the data with that of other hosts: after each start, and when etcd has found that they differ."""
+        """Compare this host's etcd data with that of the other hosts, and discard it if it is damaged.
+
+        This runs after each start, and when etcd has found that the data differ.
+        """
         members = await self._store.list_members(is_linearizable=False)
         if len(members) == 1 and not status.is_damaged:
             self._is_data_compared = True

@@ -1,4 +1,6 @@
-"""Asks a server of etcd at the port for its peers, as etcd itself does. It answers there even without a majority.
+"""Queries an etcd server over HTTP at its peer port, where it answers even without a majority.
+
+The servers of etcd query each other in the same way.
 
 Source: etcd 3.5, `server/etcdserver/api/etcdhttp/peer.go` and `server/etcdserver/corrupt.go`.
 """
@@ -22,7 +24,10 @@ if TYPE_CHECKING:
     from quaestor_actors.util.json_types import Json
 
     class _EtcdMemberJson(TypedDict):
-        """A member in etcd's answer at `MEMBERS_PATH`. One that has not started has no name and no client URLs."""
+        """The JSON form of one member in the member list that etcd serves at its peer port.
+
+        A member that has not started has no name and no client URLs.
+        """
 
         id: int
         name: NotRequired[str]
@@ -37,14 +42,19 @@ _MAX_RESPONSE_BYTES: Final = 1_000_000
 
 
 class PeerTls(NamedTuple):
-    """The TLS files with which the servers of an etcd authenticate each other; None: no such file."""
+    """The TLS files with which the servers of an etcd authenticate each other.
+
+    A field is None if there is no such file.
+    """
 
     authority: str | None
     certificate: str | None
     key: str | None
 
     def build_context(self, *, is_server: bool) -> ssl.SSLContext:
-        """Return the TLS context for one side. Host names are not checked: etcd does that when it joins.
+        """Build the TLS context for the server or the client end of a connection to etcd's peer port.
+
+        Host names are not checked, because etcd does that when it joins.
 
         Raises:
             OSError: a file cannot be used.
@@ -69,12 +79,15 @@ class EtcdClusterView(NamedTuple):
     members: tuple[ListedMember, ...]
 
     def find_member(self, url: str) -> ListedMember | None:
-        """Return the member with a URL; None: there is none."""
+        """Return the etcd member that has this peer URL, or None if there is none."""
         return next((each for each in self.members if each.is_at(url)), None)
 
 
 async def fetch_members(url: str, tls: PeerTls) -> EtcdClusterView | HostReport | NoReport:
-    """Return the cluster of a server. While a cluster's etcd waits for its start, its keeper answers with a report."""
+    """Fetch the cluster id and the member list from an etcd server's peer port.
+
+    While a cluster's etcd waits for its start, its keeper answers with a report instead.
+    """
     answer = await asyncio.to_thread(_get_json, url, MEMBERS_PATH, tls)
     if isinstance(answer, NoReport):
         return answer
@@ -90,7 +103,10 @@ async def fetch_members(url: str, tls: PeerTls) -> EtcdClusterView | HostReport 
 
 
 async def fetch_version(url: str, tls: PeerTls) -> Version:
-    """Return the version of a server's cluster, which is that of its oldest member; empty if unknown."""
+    """Fetch the version of an etcd server's cluster, or an empty tuple if it is unknown.
+
+    The version of a cluster is that of its oldest member.
+    """
     match await asyncio.to_thread(_get_json, url, "/version", tls):
         case {"etcdcluster": str() as version}, _:
             return parse_version(version)
@@ -98,7 +114,10 @@ async def fetch_version(url: str, tls: PeerTls) -> Version:
 
 
 async def fetch_digest(url: str, tls: PeerTls, revision: int) -> DataDigest | None:
-    """Return the digest of a server's data; None: it does not answer, or does not have the revision."""
+    """Fetch the hash of an etcd server's data at a revision.
+
+    Return None if the server does not answer, or does not have the revision.
+    """
     match await asyncio.to_thread(_get_json, url, "/members/hashkv", tls, json.dumps({"revision": revision})):
         case {"hash": int() as digest, "compact_revision": int() as compacted}, _:
             return digest, compacted
@@ -106,7 +125,7 @@ async def fetch_digest(url: str, tls: PeerTls, revision: int) -> DataDigest | No
 
 
 def _get_json(url: str, path: str, tls: PeerTls, body: str | None = None) -> tuple[Json, str] | NoReport:
-    """Return the JSON value of an answer, and the cluster that its header names."""
+    """Send a GET request to etcd's peer port, and return the JSON body and the cluster id header."""
     import ssl  # noqa: PLC0415 - as above
     from http.client import HTTPConnection, HTTPException, HTTPSConnection  # noqa: PLC0415
 

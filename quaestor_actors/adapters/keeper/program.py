@@ -23,7 +23,10 @@ CORRUPTION_CHECKS_BEFORE_3_6: Final = {
 }
 """The variables that make etcd check for damaged data at its start, and each hour."""
 CORRUPTION_CHECKS_SINCE_3_6: Final = {"ETCD_FEATURE_GATES": "InitialCorruptCheck=true", "ETCD_CORRUPT_CHECK_TIME": "1h"}
-"""The variables for the corruption checks from 3.6 on, which does not start if it gets both sets."""
+"""The environment variables that enable the corruption checks of etcd 3.6 and later.
+
+These versions do not start if they also get the variables for earlier versions.
+"""
 ETCD_3_6: Final = (3, 6)
 NO_PROXY_VARIABLES: Final = {"NO_PROXY": "*"}
 """The variables that keep etcd from reaching other hosts through HTTPS_PROXY, meant for the internet."""

@@ -26,7 +26,10 @@ OUTPUT_TAIL_BYTES: Final = 500_000
 _STDERR_PATH: Final = Path("/proc/self/fd/2")
 
 CheckVersion = Callable[[Version], object]
-"""A function that raises `NoEtcdError` if no etcd of this machine may join a cluster of a version."""
+"""A function that checks whether an etcd program of this machine can join a cluster's version.
+
+It raises `NoEtcdError` if none may join.
+"""
 
 
 class EtcdStartPlan(NamedTuple):
@@ -35,13 +38,15 @@ class EtcdStartPlan(NamedTuple):
     arguments: tuple[str, ...]
     """The arguments of etcd that depend on the other hosts."""
     cluster_version: Version = ()
-    """The version of the cluster that etcd joins; empty: it joins none."""
+    """The version of the etcd cluster to join, or an empty tuple if etcd joins none."""
     checks_corruption: bool = True
     """Whether etcd compares its data with that of the others. If they differ at its start, it exits."""
 
 
 async def prepare_start(local_etcd: LocalEtcd, others: OtherHosts, *, check_version: CheckVersion) -> EtcdStartPlan:
-    """Wait until etcd can start, and return the plan. Stderr must hold the output of its previous start.
+    """Wait until etcd can start, and return the arguments and options for its start.
+
+    Stderr must hold the output of etcd's previous start.
 
     Args:
         local_etcd: this host's member.
@@ -139,7 +144,10 @@ async def _join_cluster(
 
 
 async def _require_all_know_member(local_etcd: LocalEtcd, others: OtherHosts, admitted: NewMembership) -> None:
-    """Check that all hosts know the new member. One that lags would give etcd the previous member's id."""
+    """Raise `CannotJoinError` unless all serving hosts already list the newly added etcd member.
+
+    A host that lags would give etcd the previous member's id.
+    """
     for report in (await fetch_host_reports(others, local_etcd.other_hosts)).values():
         if isinstance(report, HostReport) and report.members is not None and admitted.member_id not in report.members:
             raise CannotJoinError("not all hosts know this one yet")

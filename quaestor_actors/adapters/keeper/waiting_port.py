@@ -1,4 +1,4 @@
-"""Answers the other hosts of a cluster at etcd's port for peers, until etcd starts."""
+"""Tells the other hosts this host's state, at etcd's peer port, while etcd has not started yet."""
 
 from __future__ import annotations
 
@@ -19,7 +19,9 @@ MAX_CONNECTIONS = 32
 
 
 def serve_host_report(url: EtcdUrl, local_etcd: LocalEtcd) -> None:
-    """Serve this host's report at a URL from background threads, until this process is replaced by etcd.
+    """Serve the state of this host's etcd data over HTTP, until etcd replaces this process.
+
+    The server runs on background threads.
 
     Raises:
         OSError: the port or a certificate cannot be used.
@@ -39,7 +41,7 @@ def serve_host_report(url: EtcdUrl, local_etcd: LocalEtcd) -> None:
             self.wfile.write(body)
 
         def log_message(self, *_arguments: Any, **_names: Any) -> None:
-            """Log nothing: each etcd asks ten times a second."""
+            """Suppress the request log, because each etcd sends ten requests a second."""
 
     def handle_connection(connection: socket.socket, address: Any) -> None:
         # The other side reports a failed connection.

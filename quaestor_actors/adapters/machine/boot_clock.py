@@ -14,5 +14,8 @@ def read_boot_clock() -> float:
 
 @cache
 def read_boot_id() -> str:
-    """Return the identity of this boot. Pids, start times and monotonic times are valid for one boot only."""
+    """Return the kernel's unique id of the current boot.
+
+    Pids, start times and monotonic times are valid for one boot only.
+    """
     return Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()

@@ -14,11 +14,17 @@ P = ParamSpec("P")
 ResultT = TypeVar("ResultT")
 
 _FRAME_SIZE_WORDS = 8500
-"""The size of a frame for which CPython takes a chunk of 128 KB. It leaves nearly half of that to the calls below."""
+"""The size of a dummy frame that makes CPython allocate a 128 KB chunk for the call stack.
+
+The frame leaves nearly half of the chunk to the calls below it.
+"""
 
 
 def with_large_stack_chunk(function: Callable[P, ResultT]) -> Callable[P, ResultT]:
-    """Wrap a function so that some hundred calls below it fit one stack chunk, at no extra memory use."""
+    """Wrap a function so that its nested calls fit one chunk of CPython's stack, which is faster.
+
+    The chunk holds some hundred calls, and takes no extra memory.
+    """
 
     def call(*args: P.args, **kwargs: P.kwargs) -> ResultT:
         return function(*args, **kwargs)

@@ -42,7 +42,7 @@ def _unescape_octal(field: str) -> str:
 
 
 def find_cgroup_mount(pid: int) -> CgroupMount | None:
-    """Return the mount of cgroup v2 as a process sees it; None: there is none, or the process has ended."""
+    """Return the cgroup v2 mount that a process sees, or None if there is none or it has ended."""
     return parse_cgroup_mount(_read_proc_file(pid, "mountinfo"))
 
 
@@ -59,7 +59,10 @@ def _read_proc_file(pid: int, name: str) -> str:
 
 
 def _read_groups_by_controller(pid: int) -> dict[str, str]:
-    """Return the groups of a process by the controllers of their hierarchy; that of cgroup v2 has none."""
+    """Return the cgroup paths of a process, keyed by the controllers of each hierarchy.
+
+    The key for cgroup v2 is empty.
+    """
     lines = (line.split(":", 2) for line in _read_proc_file(pid, "cgroup").split("\n") if line)
     return {controllers: group for _, controllers, group in lines}
 
@@ -70,7 +73,10 @@ def list_v1_controllers(pid: int) -> frozenset[str]:
 
 
 def find_process_cgroup(pid: int) -> Path | None:
-    """Return the directory of a process's group; None: the process has ended, or no mount shows its group."""
+    """Return the directory of a process's cgroup, or None if it is unknown.
+
+    It is unknown if the process has ended, or no mount shows its cgroup.
+    """
     mount, group = _find_own_mount(), PurePosixPath(_read_groups_by_controller(pid).get("", ""))
     if mount is None or not group.is_relative_to(mount.group) or ".." in group.parts:
         return None
@@ -78,13 +84,19 @@ def find_process_cgroup(pid: int) -> Path | None:
 
 
 def find_base_cgroup(pid: int) -> Path | None:
-    """Return the cgroup under which a launcher or an actor creates groups: where the launcher started."""
+    """Return the cgroup in which the launcher was started, given its pid or that of an actor.
+
+    The launcher and the actors create their cgroups under it.
+    """
     group = find_process_cgroup(pid)
     return group.parent if group is not None and group.name == LAUNCHER_GROUP else group
 
 
 def read_words(file: Path) -> list[str]:
-    """Return the words in a file of a group; none if the group or the file's controller is gone."""
+    """Return the words in a cgroup's control file, or an empty list if the file is gone.
+
+    The file vanishes with its cgroup or its controller.
+    """
     try:
         return file.read_text(encoding="ascii").split()
     except FileNotFoundError:
@@ -92,7 +104,7 @@ def read_words(file: Path) -> list[str]:
 
 
 def write_control_file(file: Path, text: str) -> None:
-    """Write to a file of a group, and never create one.
+    """Write a text to a cgroup's control file, which must already exist.
 
     Raises:
         OSError: the kernel refuses it; the error names the file.

@@ -1,4 +1,7 @@
-"""Any number of descriptors behind a single one: epoll(7). Waiting for it costs the same for one and for thousands."""
+"""Combines any number of file descriptors into a single one to wait for, with epoll(7).
+
+Waiting for it costs the same for one and for thousands.
+"""
 
 from __future__ import annotations
 
@@ -27,5 +30,8 @@ class DescriptorSet:
         self._epoll.unregister(descriptor)
 
     def list_readable(self, _found: Iterable[int]) -> list[int]:
-        """Return the descriptors that are readable, after the one in `fds_to_watch` has become so."""
+        """Return the watched descriptors that are readable now.
+
+        Call this when the descriptor in `fds_to_watch` has become readable.
+        """
         return [descriptor for descriptor, _ in self._epoll.poll(0)]

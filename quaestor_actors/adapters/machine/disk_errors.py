@@ -1,4 +1,7 @@
-"""Why a directory cannot be written: no space, no inodes, a quota, a read-only disk, one that does not answer."""
+"""Finds out why a directory cannot be written.
+
+The disk may have no space or no inodes, have a quota, be read-only, or not answer.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ _NO_TMPFILE_ERRNOS = frozenset({errno.EOPNOTSUPP, errno.EISDIR, errno.EINVAL})
 
 
 def find_write_error(directory: Path) -> str:
-    """Return why a directory cannot be written, as a sentence for the user; empty if it can be written.
+    """Return a message that says why a directory cannot be written, or an empty string if it can.
 
     The test file has no name, so no other program sees it.
     """
@@ -42,7 +45,10 @@ def _try_to_write(directory: Path) -> str:
 
 
 def is_blocked_by_disk(directory: Path) -> bool:
-    """Return whether a directory does not answer, or is missing and a disk error prevents creating it."""
+    """Return whether a disk problem makes a directory unusable.
+
+    That is so if the directory does not answer, or is missing and a disk error prevents creating it.
+    """
     try:
         return bounded.read_with_timeout(directory, _is_creation_blocked, directory)
     except UnresponsiveError:
@@ -55,7 +61,10 @@ def _is_creation_blocked(directory: Path) -> bool:
 
 
 def find_disk_error(directory: Path) -> str:
-    """Return the problem that statvfs shows, or an empty string. Root has more space than other users."""
+    """Return a message if a directory's disk is read-only, full or out of inodes, else an empty string.
+
+    The numbers come from statvfs. Root has more space than other users.
+    """
     try:
         disk = os.statvfs(directory)
     except OSError:

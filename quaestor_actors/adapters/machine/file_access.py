@@ -1,4 +1,7 @@
-"""Lets root use files with the rights of another user, in a directory that this user could fill with links."""
+"""Lets root access files with the permissions of another user.
+
+This is for directories that the other user could fill with links.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,9 @@ from contextlib import contextmanager
 
 @contextmanager
 def access_as(owner: tuple[int, int] | None) -> Iterator[None]:
-    """Open and create files as a user and a group in this block, and on this thread alone; see setfsuid(2).
+    """Access files as another user and group inside the `with` block, on this thread only.
+
+    See setfsuid(2).
 
     Args:
         owner: the uid and the gid; None: nothing changes.

@@ -1,4 +1,7 @@
-"""The limit of open files. A supervisor needs a descriptor for each member; its members keep the limit of the user."""
+"""Raises this process's limit of open files, and restores the original limit for its children.
+
+A supervisor needs a descriptor for each member. Its members keep the limit of the user.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ from contextlib import contextmanager
 MAX_OPEN_FILES = 65_536
 
 _original_limits: tuple[int, int] | None = None
-"""The soft and hard limits before this process raised its own; None: it has not raised them."""
+"""The original soft and hard limits of open files, or None if this process has not raised them."""
 
 
 def raise_open_file_limit() -> None:
@@ -24,7 +27,10 @@ def raise_open_file_limit() -> None:
 
 @contextmanager
 def use_original_file_limit() -> Iterator[None]:
-    """Restore the user's limit while a process starts: some programs check every possible descriptor."""
+    """Restore the original limit of open files inside the `with` block, for starting a process.
+
+    Some programs check every possible descriptor.
+    """
     if _original_limits is None:
         yield
         return

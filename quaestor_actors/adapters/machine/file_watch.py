@@ -13,12 +13,17 @@ from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.bounded import UnresponsiveError
 
 FileSignature = tuple[str, int, int, int, int, int] | None
-"""A file's real directory, inode, size, modification time, mode and owner; None for a missing file.
+"""The metadata by which a change of a file is detected, or None for a missing file.
+
+It consists of the real directory, the inode, the size, the modification time, the mode and the owner.
 
 A link may lead to the same file in another directory. The mode and the owner decide whether a secret file is used.
 """
 GlobMatch = tuple[str, int, int]
-"""The name, the inode and the time of the last change of a file. That time also follows `chmod`."""
+"""The name, inode and change time (ctime) of a file that matches a glob pattern.
+
+That time also follows `chmod`.
+"""
 
 _last_signatures: dict[Path, FileSignature] = {}
 """The signature of each file from the last time that its file system answered."""
@@ -41,7 +46,7 @@ class FileChangeDetector:
         """Whether the last two calls of `has_changed` found the same state."""
 
     def watch_patterns(self, patterns: Iterable[str], *, read_at_ns: int) -> None:
-        """Watch the files of these patterns, too, and no longer those of earlier patterns.
+        """Also watch the files that match these glob patterns, which replace any earlier patterns.
 
         Args:
             patterns: absolute, as for glob(7).
@@ -53,15 +58,21 @@ class FileChangeDetector:
             self._reported_state = own, frozenset(each for each in found if each[-1] < read_at_ns)
 
     def forget_changes(self) -> None:
-        """Report only changes from now on. Call this before you read the files."""
+        """Record the current state of the files, so that only later changes are reported.
+
+        Call this before you read the files.
+        """
         self._reported_state = self._last_state = self._read_state()
 
     def count_as_changed(self) -> None:
-        """Report the files once, as if they had just been created."""
+        """Make `has_changed` report the files once, as if they had just been created."""
         self._reported_state = (), frozenset()
 
     def has_changed(self) -> bool:
-        """Return True once after a change, as soon as two calls in a row find the same state."""
+        """Return whether the files have changed and are stable again, once for each change.
+
+        They are stable as soon as two calls in a row find the same state.
+        """
         before, self._last_state = self._last_state, self._read_state()
         self.is_stable = self._last_state == before
         if not self.is_stable or self._last_state == self._reported_state:
@@ -98,7 +109,9 @@ def _find_matches(pattern: str) -> tuple[GlobMatch, ...]:
 
 
 def read_file_signature(path: Path) -> FileSignature:
-    """Return the signature of a file, which differs after each change; None: it is missing, or inaccessible.
+    """Return the metadata by which a change of a file is detected, or None if it is inaccessible.
+
+    A missing file also gives None.
 
     While the file does not answer, that is its last signature. So a certificate that is in use stays in use.
     """

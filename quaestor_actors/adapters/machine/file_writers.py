@@ -22,10 +22,13 @@ _WRITE_END_EVENTS = inotify.CLOSE_WRITE | inotify.DELETE | inotify.MOVED_FROM | 
 
 
 class FileWriteDetector:
-    """Detects whether files are open for writing. A file that is missing or does not answer is not."""
+    """Detects whether files are open for writing.
+
+    A file that is missing or does not answer counts as not open.
+    """
 
     def __init__(self) -> None:
-        """Watch no directory yet."""
+        """Create a detector that watches no directory yet."""
         self._inotify: inotify.Inotify | None = None
         self._watches_by_directory: dict[str, int] = {}
         """The inotify watch of each directory, by its real path."""
@@ -73,7 +76,7 @@ class FileWriteDetector:
         return (self._watches_by_directory.get(str(real.parent)), real.name) in self._unclosed_files
 
     def find_file_being_written(self, contents: Mapping[str, bytes]) -> str | None:
-        """Return a file that is open for writing, or no longer has the content that was read; None: there is none."""
+        """Return a file that is open for writing or has changed since it was read, or None if none is."""
         return next(
             (
                 file
@@ -84,14 +87,14 @@ class FileWriteDetector:
         )
 
     def close(self) -> None:
-        """Watch no directory any more."""
+        """Stop watching all directories, and close the inotify instance."""
         if self._inotify is not None:
             self._inotify.close()
         self._inotify, self._watches_by_directory, self._unclosed_files = None, {}, set()
 
 
 def _try_lease(file: str) -> bool | None:
-    """Return whether a file is open for writing; None: the kernel does not tell this process."""
+    """Return whether a file is open for writing, or None if the kernel does not tell this process."""
     if not stat.S_ISREG(Path(file).stat().st_mode):
         return False
     descriptor = os.open(file, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)

@@ -24,7 +24,7 @@ class HostUsage:
     cpus: int
     memory_bytes: int
     available_bytes: int
-    """Memory that programs can have without swapping."""
+    """The bytes of memory that programs can still get without swapping."""
 
 
 def measure_host_usage() -> HostUsage:

@@ -1,4 +1,7 @@
-"""inotify(7), for which Python has no module. The kernel reports only what processes of this machine do."""
+"""A binding for inotify(7), for which Python has no module.
+
+The kernel reports only what processes of this machine do.
+"""
 
 from __future__ import annotations
 
@@ -25,11 +28,14 @@ class Inotify:
     """An inotify instance: any number of watches that share one queue of events."""
 
     def __init__(self) -> None:
-        """Begin without watches."""
+        """Create an inotify instance that has no watches yet."""
         self._libc = ctypes.CDLL(None, use_errno=True)
         found = self._libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
         self.fd: int | None = found if found >= 0 else None
-        """The descriptor, readable when there are events; None: this user has no inotify instance left."""
+        """The inotify descriptor, or None if this user has no inotify instance left.
+
+        It is readable when there are events.
+        """
 
     def add_watch(self, path: Path, mask: int) -> int | None:
         """Watch a path and return the watch's number, or None on failure. A watched file keeps its number."""
@@ -46,11 +52,14 @@ class Inotify:
         return number
 
     def remove_watch(self, number: int) -> None:
-        """End a watch, unless it has ended with its file."""
+        """Remove an inotify watch, unless it has already ended with its file."""
         self._libc.inotify_rm_watch(self.fd, number)
 
     def read_events(self) -> Iterator[tuple[int, int, str]]:
-        """Yield the watch, the mask and the name in a watched directory of each waiting event."""
+        """Yield each pending inotify event as its watch number, its mask and its file name.
+
+        The name is that within a watched directory.
+        """
         if self.fd is None:
             return
         with contextlib.suppress(BlockingIOError):
@@ -62,7 +71,7 @@ class Inotify:
                     yield number, mask, os.fsdecode(data[at - name_bytes : at].rstrip(b"\0"))
 
     def close(self) -> None:
-        """End all watches."""
+        """Close the inotify descriptor, which removes all watches."""
         if self.fd is not None:
             os.close(self.fd)
             self.fd = None

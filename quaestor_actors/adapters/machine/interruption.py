@@ -10,7 +10,10 @@ from types import FrameType
 
 @contextmanager
 def treat_sigterm_as_ctrl_c() -> Iterator[None]:
-    """Handle SIGTERM like Ctrl+C, even if that is ignored. Call it from the main thread."""
+    """Handle SIGTERM like Ctrl+C inside the `with` block, even if SIGINT is ignored.
+
+    Call this from the main thread.
+    """
 
     def interrupt(_number: int, frame: FrameType | None) -> None:
         # `asyncio.run` has a handler of its own, which cancels its task.

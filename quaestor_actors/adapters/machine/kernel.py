@@ -1,4 +1,4 @@
-"""Whether this kernel, and the filter of system calls over this process, allow the calls that quaestor needs.
+"""Checks that the kernel and any seccomp filter allow the system calls that quaestor needs.
 
 A filter may kill the process that makes a call (SystemCallFilter= of systemd does), so a child process tries them.
 """
@@ -50,7 +50,10 @@ _REQUIRED_CALLS: dict[str, Callable[[], object]] = {
 _OPTIONAL_CALLS = frozenset({"close_range", "inotify_init1"})
 """The system calls that may fail, as long as they do not kill the process."""
 _HARMLESS_ERRNOS = frozenset({errno.ECHILD, errno.ENOENT, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN})
-"""The errors that show that a call is allowed: two expected ones, and temporary shortages."""
+"""The error numbers that do not mean that a system call is forbidden.
+
+Two are expected results of the tests, and the others are temporary shortages.
+"""
 
 
 def require_system_calls(*, optional: frozenset[str] = frozenset()) -> None:
@@ -65,7 +68,10 @@ def require_system_calls(*, optional: frozenset[str] = frozenset()) -> None:
 
 @cache
 def find_refused_call(optional: frozenset[str] = frozenset()) -> str | None:
-    """Return which call is refused, and how; None: none is, or no process can be started now to try them."""
+    """Return a message that names a required system call that is refused, or None if none is.
+
+    The result is also None if no process can be started now to try the calls.
+    """
     try:
         reading, writing = os.pipe()
     except OSError:
@@ -89,7 +95,10 @@ def find_refused_call(optional: frozenset[str] = frozenset()) -> str | None:
 
 
 def _try_calls(pipe: int, optional: Container[str]) -> None:
-    """Make each call. Whenever this process ends, the last line in the pipe says why; it is empty if all went well."""
+    """Try each required system call, and write the outcome to a pipe.
+
+    Whenever this process ends, the last line in the pipe says why. That line is empty if all went well.
+    """
     for name, call in _REQUIRED_CALLS.items():
         os.write(pipe, f"kills a process that makes the system call {name}\n".encode())
         try:

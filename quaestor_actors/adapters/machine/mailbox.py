@@ -14,7 +14,7 @@ Item = TypeVar("Item")
 
 
 class Mailbox(Generic[Item]):
-    """A queue from any thread to the thread that watches `fd`."""
+    """A queue that any thread may fill, and whose consumer is woken through a file descriptor."""
 
     def __init__(self) -> None:
         """Open the event descriptor; `close` releases it."""
@@ -23,7 +23,7 @@ class Mailbox(Generic[Item]):
 
     @property
     def fd(self) -> int:
-        """The descriptor; it is readable while there may be items in the queue."""
+        """The event descriptor, which is readable while there may be items in the queue."""
         return self._fd
 
     def post(self, item: Item) -> None:

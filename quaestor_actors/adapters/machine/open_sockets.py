@@ -11,7 +11,9 @@ from quaestor_actors.core.process_id import ProcessId
 
 
 def find_open_sockets(process: ProcessId, inodes: AbstractSet[int]) -> AbstractSet[int]:
-    """Return the `inodes` that a process has open, or else those that its session and descendants have.
+    """Return those of the given socket inodes that a process has open.
+
+    If it has none of them, return those that its session and its descendants have.
 
     Servers often accept connections in child processes.
 

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 VERSION = "0.2.0"
-"""The version, as in pyproject.toml. Reading it from the installed package costs 1.5 MB per actor."""
+"""The version of quaestor, as in pyproject.toml.
+
+Reading it from the installed package costs 1.5 MB per actor.
+"""
 
 
 def get_package_version() -> str:

@@ -13,7 +13,7 @@ ADOPTION_TIMEOUT_S = 2.0
 
 
 def die_with_parent() -> None:
-    """Have the kernel kill this process at its parent's death; end at once if the parent is dead already.
+    """Have the kernel kill this process when its parent dies, and exit now if that has happened.
 
     Processes that this one starts do not inherit the setting, so members outlive their supervisor.
     """
@@ -27,7 +27,7 @@ def die_with_parent() -> None:
 
 
 def die_with_launcher(launcher: int) -> None:
-    """Have the kernel kill this process, the administrator of an actor system, at its launcher's death.
+    """Have the kernel kill the actor system's admin process, which calls this, when the launcher dies.
 
     The administrator is a grandchild of the launcher at first. It becomes the launcher's child when the process between
     them has ended.
@@ -48,7 +48,7 @@ def wait_for_adoption(parent: int) -> None:
 
 
 def die_with_parent_pid(parent: int) -> None:
-    """Have the kernel kill this process at its parent's death; end at once if the parent is dead already.
+    """Have the kernel kill this process when the given parent dies, and exit now if it is dead.
 
     A program that replaces this one keeps the setting.
     """

@@ -55,7 +55,10 @@ def _read_stat_fields(pid: int) -> list[bytes]:
 
 
 def read_whole_file(path: str) -> bytes:
-    """Return the content of a file in /proc of any size. A start reads one of each process of the machine."""
+    """Return the content of a file in /proc of any size.
+
+    It must be fast, because a start reads such a file for each process of the machine.
+    """
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         content = b""
@@ -67,7 +70,10 @@ def read_whole_file(path: str) -> bytes:
 
 
 def read_small_file(path: str) -> bytes:
-    """Return the content of a small file in /proc. Every start of a member needs it, so it avoids a file object."""
+    """Return the content of a small file in /proc.
+
+    It avoids a file object, because every start of a member needs it.
+    """
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         return os.read(descriptor, 4096)

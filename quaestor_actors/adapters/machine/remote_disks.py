@@ -19,7 +19,10 @@ _STATVFS_PROGRAM = "import os, sys; print(flush=True); os.statvfs(sys.argv[1])"
 
 _lock = threading.Lock()
 _stuck_pids: dict[tuple[Path, frozenset[str]], int] = {}
-"""The pids of processes that were killed while they waited, by their path and the mounts of that time."""
+"""The pids of the statvfs helper processes that were killed because a disk did not answer.
+
+The key is the path and the remote mounts of that time.
+"""
 
 
 def require_responsive_disk(path: Path) -> None:
@@ -52,7 +55,10 @@ def require_responsive_disk(path: Path) -> None:
 
 
 def _spawn_statvfs_process(path: Path) -> int:
-    """Start the process, and return when it runs: on a busy machine that may take longer than the answer."""
+    """Start a helper process that calls statvfs on a path, and return its pid once it runs.
+
+    On a busy machine the start may take longer than the answer.
+    """
     running, output = os.pipe()
     null = [(os.POSIX_SPAWN_OPEN, each, os.devnull, os.O_RDWR, 0) for each in (0, 2)]
     with open(running, "rb", buffering=0) as started:  # noqa: PTH123 - a descriptor

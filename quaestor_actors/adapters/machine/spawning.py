@@ -24,7 +24,7 @@ _SET_SESSION: Final = 0x80
 _OPAQUE_STRUCT: Final = ctypes.c_uint64 * 128
 """A buffer type that is larger than the structures of posix_spawn(3) in glibc and musl."""
 _FORKED_WITHOUT_EXEC: Final = 0x40
-"""PF_FORKNOEXEC among the flags in proc_pid_stat(5)."""
+"""The flag PF_FORKNOEXEC of proc_pid_stat(5), set while a forked process has not run exec."""
 
 _libc = ctypes.CDLL(None)
 

@@ -1,4 +1,7 @@
-"""Standard input, output and error of a process that was started without some of them (`2>&-`, some schedulers)."""
+"""Opens the standard streams that were closed when this process started.
+
+That happens with `2>&-`, and under some schedulers.
+"""
 
 from __future__ import annotations
 

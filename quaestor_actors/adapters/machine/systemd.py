@@ -21,7 +21,10 @@ MAX_STATUS_BYTES = 1024
 MAX_SOCKET_PATH_BYTES = 107
 """The size of sun_path in unix(7), without its final zero."""
 SEND_TIMEOUT_S = 1.0
-"""The timeout for sending. systemd reads at once, but if it does not, the launcher must not hang."""
+"""The timeout for sending a notification to systemd.
+
+systemd reads at once, but if it does not, the launcher must not hang.
+"""
 
 UNREACHABLE_ERRNOS = frozenset(
     {
@@ -33,7 +36,10 @@ UNREACHABLE_ERRNOS = frozenset(
         *(errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM),
     }
 )
-"""The errors after which only the message is lost. Any other error is a bug of this module."""
+"""The error numbers that mean that systemd's socket cannot be reached for now.
+
+Only the message is lost then. Any other error is a bug of this module.
+"""
 
 _log = logging.getLogger(__name__)
 
@@ -49,7 +55,10 @@ def read_process_environment(pid: int) -> dict[str, str]:
 
 
 def is_started_by_systemd(pid: int, environ: Mapping[str, str]) -> bool:
-    """Return whether systemd has started a process itself. Everything that a service starts inherits its variables."""
+    """Return whether systemd has started a process directly.
+
+    Everything that a service starts inherits its variables.
+    """
     # systemd 248 and newer name the process itself; see systemd.exec(5).
     main = environ.get("SYSTEMD_EXEC_PID")
     return "NOTIFY_SOCKET" in environ if main is None else main == str(pid)
@@ -65,7 +74,7 @@ class SystemdNotifier:
     def __init__(
         self, environ: Mapping[str, str], *, pid: int | None = None, monotonic_ns: Callable[[], int] = time.monotonic_ns
     ) -> None:
-        """Take systemd's settings from the environment.
+        """Read systemd's notification socket and watchdog interval from the environment.
 
         Args:
             environ: the environment of the launcher.
@@ -78,11 +87,14 @@ class SystemdNotifier:
         self.watchdog_interval_s = (
             None if self._socket_address is None else _parse_watchdog_interval(environ, pid or os.getpid())
         )
-        """The interval between calls of `ping_watchdog`: half of the time after which systemd acts, as advised in
-        sd_watchdog_enabled(3). None: the watchdog is off, or belongs to another process."""
+        """The seconds between two calls of `ping_watchdog`, or None if systemd does not expect any.
+
+        It is half of the time after which systemd acts, as advised in sd_watchdog_enabled(3). It is None if the
+        watchdog is off, or belongs to another process.
+        """
 
     def notify_ready(self, status_text: str) -> bool:
-        """Notify that the start, or a reload, is complete."""
+        """Notify systemd that the start, or a reload, is complete."""
         return self._send("READY=1", _format_status(status_text))
 
     def notify_status(self, text: str) -> bool:
@@ -90,15 +102,21 @@ class SystemdNotifier:
         return self._send(_format_status(text))
 
     def notify_reloading(self) -> bool:
-        """Notify that the launcher reads the configuration again; `notify_ready` must follow."""
+        """Notify systemd that the launcher is reloading the configuration.
+
+        `notify_ready` must follow.
+        """
         return self._send("RELOADING=1", f"MONOTONIC_USEC={self._monotonic_ns() // 1000}")
 
     def notify_stopping(self, status_text: str) -> bool:
-        """Notify that the launcher is shutting down cleanly."""
+        """Notify systemd that the launcher is shutting down cleanly."""
         return self._send("STOPPING=1", _format_status(status_text))
 
     def ping_watchdog(self) -> bool:
-        """Notify that the cluster is alive. Call it only when that is certain."""
+        """Notify systemd's watchdog that the cluster is alive.
+
+        Call this only when that is certain.
+        """
         return self._send("WATCHDOG=1")
 
     def _send(self, *lines: str) -> bool:
@@ -127,7 +145,7 @@ class SystemdNotifier:
 
 
 def _parse_socket_address(name: str) -> bytes | None:
-    """Return the socket's address for a value of NOTIFY_SOCKET; None if it is empty or cannot be used."""
+    """Return the socket address for a value of NOTIFY_SOCKET, or None if it is empty or unusable."""
     if not name:
         return None
     if not name.startswith(("/", "@")):
@@ -153,6 +171,9 @@ def _parse_watchdog_interval(environ: Mapping[str, str], pid: int) -> float | No
 
 
 def _format_status(text: str) -> str:
-    """Return the assignment of a status. It has one line, because a line break would begin another assignment."""
+    """Format a text as the `STATUS=` line of a systemd notification.
+
+    It has one line, because a line break would begin another assignment.
+    """
     line = " ".join(text.split())
     return "STATUS=" + line.encode(errors="replace")[:MAX_STATUS_BYTES].decode(errors="ignore")

@@ -1,4 +1,4 @@
-"""What the kernel knows about TCP sockets of this machine, by netlink; see sock_diag(7).
+"""Queries the kernel for the TCP sockets of this machine, through netlink (sock_diag(7)).
 
 /proc/net/tcp says the same, but the kernel walks through all its connections to write it, which takes milliseconds.
 """
@@ -17,20 +17,32 @@ _NLM_F_REQUEST = 0x1
 _NLM_F_DUMP = 0x300
 _NLMSG_ERROR = 2
 _NLMSG_DONE = 3
-"""The netlink constants from linux/netlink.h and linux/sock_diag.h."""
+"""The netlink message type that ends a response of several parts.
+
+This constant and those above it come from linux/netlink.h and linux/sock_diag.h.
+"""
 
 _TCP_LISTEN = 10
 _ANY_STATE = 0xFFFFFFFF
 _NO_COOKIE = b"\xff" * 8
-"""The socket constants from linux/inet_diag.h; the states are those of net/tcp_states.h."""
+"""The value that tells the kernel to look up a socket without its cookie, from linux/inet_diag.h.
+
+The states above are those of net/tcp_states.h.
+"""
 
 _NETLINK_HEADER = struct.Struct("=IHHII")
-"""A message's length, type, flags, number and sender."""
+"""The layout of a netlink message header: length, type, flags, sequence number and sender."""
 _DIAG_REQUEST = struct.Struct("=BBBBI")
-"""The layout of a request: family, protocol, two unused bytes, state bits. A socket's id follows."""
+"""The layout of a sock_diag request: family, protocol, two unused bytes and state bits.
+
+A socket's id follows.
+"""
 _PORTS = struct.Struct("!HH")
 _DIAG_RESPONSE = struct.Struct("=BBBB2s2s16s16sI8sIIIII")
-"""The layout of a response: family, state, ..., the socket's id, ..., its user and its inode."""
+"""The layout of a sock_diag response, which describes one socket.
+
+Among its fields are the family, the state, the socket's id, its user and its inode.
+"""
 
 _RECEIVE_BUFFER_BYTES = 65_536
 """The size of the receive buffer. The kernel fills at most 32 KB at once."""
@@ -38,12 +50,12 @@ _RECEIVE_BUFFER_BYTES = 65_536
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ListeningSocket:
-    """A socket that listens."""
+    """A TCP socket that listens for connections."""
 
     address: str
     """The local IP address, as a literal."""
     inode: int
-    """The number of the socket in `/proc/PID/fd`."""
+    """The inode number of the socket, as it appears in `/proc/PID/fd`."""
 
 
 def list_listening_sockets(port: int) -> list[ListeningSocket]:
@@ -78,7 +90,7 @@ def _pack_socket_id(address: bytes, port: int, peer_address: bytes, peer_port: i
 
 
 def _query_sockets(family: int, name: bytes, *, states: int, flags: int) -> Iterator[tuple[bytes, int]]:
-    """Yield the local address and the inode of each socket that the kernel finds.
+    """Yield the local address and the inode of each TCP socket that matches a sock_diag query.
 
     Raises:
         OSError: The kernel refuses to answer. FileNotFoundError: there is no such socket.

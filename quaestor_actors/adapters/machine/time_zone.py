@@ -12,7 +12,9 @@ _LOCALTIME_FILE = Path("/etc/localtime")
 
 
 def load_time_zone(name: str | None) -> tzinfo:
-    """Return a zone; without a name the one in TZ, else that of the machine, else UTC; see tzset(3).
+    """Return the time zone with this name, or the local time zone if the name is None.
+
+    The local zone is the one in TZ, else that of the machine, else UTC; see tzset(3).
 
     Raises:
         ZoneInfoNotFoundError: this machine does not know the name.

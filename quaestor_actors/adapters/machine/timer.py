@@ -30,7 +30,10 @@ class Timer:
             raise _build_os_error("timerfd_create")
 
     def set(self, at: float | None) -> None:
-        """Make the descriptor readable at this time of its clock, which may be in the past; None: never."""
+        """Set the timer to fire at a time of its clock, or disarm it if the time is None.
+
+        The time may be in the past.
+        """
         # The time is relative to now: libfaketime, which tests wrong wall clocks, shifts the absolute times of all
         # clocks.
         whole = 0 if at is None else max(1, int((at - time.clock_gettime(self._clock)) * _NANOSECONDS_PER_S))
@@ -40,7 +43,10 @@ class Timer:
             raise _build_os_error("timerfd_settime")
 
     def clear(self) -> None:
-        """Make the descriptor unreadable until the next time that is set."""
+        """Acknowledge that the timer has fired, so that its descriptor is no longer readable.
+
+        It becomes readable again at the next time that is set.
+        """
         with contextlib.suppress(BlockingIOError):
             os.read(self.fd, 8)
 

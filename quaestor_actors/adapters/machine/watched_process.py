@@ -1,4 +1,7 @@
-"""A process, identified by its pid and start time, whose end makes a descriptor readable: pidfd_open(2)."""
+"""Opens pidfds, the descriptors that become readable when a process ends (pidfd_open(2)).
+
+A process is identified by its pid and its start time.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ class WatchedProcess:
 
 
 def open_pidfd(process: ProcessId) -> WatchedProcess | None:
-    """Open a descriptor on a live process; None if it has ended or its pid now belongs to another."""
+    """Open a pidfd for a process, or return None if it has ended or its pid has been reused."""
     try:
         pidfd = system_calls.pidfd_open(process.pid)
     except (ProcessLookupError, OverflowError):
@@ -32,5 +35,5 @@ def open_pidfd(process: ProcessId) -> WatchedProcess | None:
 
 
 def close_pidfd(watched: WatchedProcess) -> None:
-    """Close the descriptor without waiting for the process."""
+    """Close the pidfd of a watched process, without waiting for the process."""
     os.close(watched.pidfd)

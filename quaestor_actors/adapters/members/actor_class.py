@@ -23,7 +23,7 @@ from quaestor_actors.errors import ActorClassError, ActorModuleMissingError
 
 
 def load_actor_class(class_name: str, *, directory: str | None, settings: Mapping[str, object]) -> type[Actor]:
-    """Return a class after checking that its constructor takes these settings.
+    """Import a user's actor class, and check that its constructor accepts these settings.
 
     Args:
         class_name: `package.module:Class`.
@@ -76,19 +76,28 @@ if TYPE_CHECKING:
     ClassCheckRequestJson = TypedDict(
         "ClassCheckRequestJson", {"class": str, "folder": str | None, "settings": Mapping[str, object]}
     )
-    """The standard input of `main`: the arguments of `load_actor_class`."""
+    """The JSON request to check an actor class, with the arguments of `load_actor_class`.
+
+    `main` reads it from its standard input.
+    """
 
     class ClassCheckResultJson(TypedDict, total=False):
-        """The output of `main`: either `requires`, or the other keys."""
+        """The JSON result of checking an actor class, with its required capabilities or an error.
+
+        `main` prints it. It has either `requires`, or the other keys.
+        """
 
         requires: list[str]
         problem: str
         mayPass: bool
-        """Whether only the module is missing."""
+        """Whether the only error is that the module of the actor class is missing."""
 
 
 def main() -> int:
-    """Try out the class that standard input describes; print its error or its required capabilities as JSON."""
+    """Load the actor class that standard input names, and print the result as JSON.
+
+    The result is its error or its required capabilities.
+    """
     request: ClassCheckRequestJson = json.load(sys.stdin)
     # The module of the class may print. Its output must not mix with the answer.
     answer = os.dup(sys.stdout.fileno())

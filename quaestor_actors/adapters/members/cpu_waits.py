@@ -1,4 +1,7 @@
-"""How long a member has waited for a CPU: on a busy machine that is most of the time that its start takes."""
+"""Measures how long a member has waited for a CPU.
+
+On a busy machine that is most of the time that its start takes.
+"""
 
 from __future__ import annotations
 

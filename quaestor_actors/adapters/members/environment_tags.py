@@ -25,7 +25,7 @@ The tag names the agent's state file, the member, its incarnation and its port.
 """
 
 _TAG_RLIMIT = 10
-"""The rlimit that holds a member's rlimit tag: RLIMIT_LOCKS.
+"""The resource limit (RLIMIT_LOCKS) whose value is used as a tag that identifies a member.
 
 It has had no effect since Linux 2.4.25 (getrlimit(2)), so no program changes it.
 """
@@ -34,7 +34,7 @@ _UNKNOWN_RLIMIT_TAG = -1
 
 @contextlib.contextmanager
 def set_rlimit_tag_for_child(tag: str) -> Iterator[None]:
-    """Make a member that is started in this block inherit its rlimit tag from the first moment.
+    """Tag this process through an unused rlimit, so that a member started in the block inherits it.
 
     The member may start children at once, and this process may be killed before it knows the member's pid. So the tag
     names the next free pid, which is most likely the member's.
@@ -52,7 +52,7 @@ def set_rlimit_tag_for_child(tag: str) -> Iterator[None]:
 
 
 def set_rlimit_tag(pid: int, tag: str) -> None:
-    """Set the rlimit tag of a member that was just started, now that its pid is certain."""
+    """Tag a newly started member through an unused rlimit, with a value derived from its actual pid."""
     # It may have ended, or run as another user. Then its environment tag cannot be read either.
     with contextlib.suppress(PermissionError, ProcessLookupError, ValueError):
         _, highest = resource.prlimit(pid, _TAG_RLIMIT)
@@ -60,7 +60,7 @@ def set_rlimit_tag(pid: int, tag: str) -> None:
 
 
 def find_tagged_members(prefix: str) -> dict[ProcessId, str]:
-    """Return every live member whose environment tag begins with the prefix, with the rest of its tag.
+    """Return the live members whose environment tag begins with a prefix, each with the tag's rest.
 
     Processes that members have started are left out, even if they lead a session of their own or have outlived their
     member.
@@ -71,7 +71,7 @@ def find_tagged_members(prefix: str) -> dict[ProcessId, str]:
 
 
 def find_tagged_processes(prefix: str) -> dict[ProcessId, str]:
-    """Return every live process whose environment tag begins with the prefix, with the rest of its tag.
+    """Return the live processes whose environment tag begins with a prefix, each with the tag's rest.
 
     Processes that members have started are among them.
     """
@@ -83,7 +83,9 @@ def find_tagged_processes(prefix: str) -> dict[ProcessId, str]:
 
 
 def find_orphans(prefix: str) -> dict[ProcessId, str]:
-    """Return every live process with the tag prefix whose member has ended, or that has left its session.
+    """Return the tagged processes that have outlived their member or have left its session.
+
+    Only processes whose environment tag begins with the prefix count.
 
     For most processes the rlimit tag is enough, and reading it is a hundred times as fast as reading an environment. If
     the prefix is a whole environment tag, the rlimit tag also reveals processes that have overwritten their environment
@@ -110,7 +112,10 @@ def _may_be_orphan(pid: int, rlimit_tag: int) -> bool:
 
 
 def is_tagged_session_leader(process: ProcessId, prefix: str) -> bool:
-    """Return whether a process leads a session and has the tag prefix; a member may have started it."""
+    """Return whether a process is a session leader whose environment tag begins with the prefix.
+
+    It need not be a member, because a member may have started it.
+    """
     try:
         return _read_environment_tag(process.pid, prefix) is not None and os.getsid(process.pid) == process.pid
     except ProcessLookupError:
@@ -137,7 +142,10 @@ def _read_environment_tag(pid: int, prefix: str) -> str | None:
 
 
 def read_session_leader(pid: int, tag: str) -> TaggedProcess | None:
-    """Return a live, tagged process if it leads a session: a member, or one that a member has started."""
+    """Return the tags and the command line of a process, or None unless it is a live session leader.
+
+    A session leader is a member, or a process that a member has started.
+    """
     try:
         if os.getsid(pid) != pid or (ticks := proc_stat.read_start_ticks(pid)) is None:
             return None

@@ -1,4 +1,7 @@
-"""The command that starts an etcd with derived arguments. It leads through `adapters.keeper.etcd_starter`."""
+"""Builds the command that starts a cluster's etcd through `adapters.keeper.etcd_starter`.
+
+This applies to an etcd whose arguments quaestor derives.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ class EtcdStartOptions(NamedTuple):
     is_program_found: bool = False
     """Whether the user has named no etcd program, so that one is chosen at the start."""
     account: EtcdAccount | None = None
-    """The user that etcd runs as; None: the cluster's user."""
+    """The user that etcd runs as, or None for the cluster's user."""
     variables: Mapping[str, str] = {}
     """The environment variables that only etcd gets, not the Python process that starts it."""
 
@@ -36,7 +39,7 @@ class EtcdStartOptions(NamedTuple):
 def build_start_command(
     command: Sequence[str], environment: Mapping[str, str], options: EtcdStartOptions
 ) -> tuple[list[str], dict[str, str]]:
-    """Return the command and the environment that start an etcd, from those of etcd itself."""
+    """Wrap etcd's command and environment in those of the Python program that prepares its start."""
     if options.account is not None:
         # Python would import from that user's home, with the rights of root.
         options = options._replace(variables={"HOME": environment["HOME"]})
@@ -46,6 +49,6 @@ def build_start_command(
 
 
 def pop_start_options(environment: MutableMapping[str, str]) -> EtcdStartOptions:
-    """Return the options of this start, and remove them from its environment."""
+    """Remove the variable with etcd's start options from an environment, and return the options."""
     found = EtcdStartOptions(**json.loads(environment.pop(_OPTIONS_VARIABLE, "{}")))
     return found if found.account is None else found._replace(account=EtcdAccount(*found.account))

@@ -33,14 +33,22 @@ from quaestor_actors.util import running_code
 LOCK_NAME = "warden.lock"
 
 SEARCH_INTERVAL_S = 0.25
-"""The seconds between searches after a term ends. An agent that has not noticed may still start a member."""
+"""The seconds between two scans for floating members to kill, after the host's lease has ended.
+
+An agent that has not noticed the end may still start a member.
+"""
 
 GRACE_S = 30.0
-"""The seconds for which searches continue after the last member found. Agents read the file before a start."""
+"""The seconds for which the watchdog keeps scanning after it last found a floating member.
+
+Agents read the file with the end of the term before a start.
+"""
 
 
 def ensure_watchdog(directory: Path) -> WatchedProcess:
-    """Return the running watchdog of a directory, or start one, which outlives this process.
+    """Return the running fencing watchdog of a directory, starting one if there is none.
+
+    The watchdog outlives this process.
 
     If two are started at once, one of them ends immediately.
     """
@@ -58,7 +66,10 @@ def ensure_watchdog(directory: Path) -> WatchedProcess:
 
 
 def _find_running_watchdog(directory: Path) -> WatchedProcess | None:
-    """Return the process in the lock file if the file is locked; otherwise it may be of an earlier boot."""
+    """Return the watchdog process that holds the directory's lock file, or None if there is none.
+
+    The pid in a file that is not locked may be of an earlier boot.
+    """
     try:
         with (directory / LOCK_NAME).open("r+", encoding="ascii") as lock:
             if not _is_locked_by_other(lock):
@@ -87,7 +98,7 @@ def main() -> None:
 
 
 def _is_locked_by_other(lock: IO[str]) -> bool:
-    """Return whether another process has the lock; if not, take it."""
+    """Try to lock a file, and return whether another process already holds the lock."""
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
@@ -96,7 +107,10 @@ def _is_locked_by_other(lock: IO[str]) -> bool:
 
 
 def run_watchdog(directory: Path) -> None:
-    """Kill floating members whenever the term is over. Return when nothing floats here any more."""
+    """Kill this host's floating members whenever its lease has ended.
+
+    Return when the host has no floating agents any more.
+    """
     file, floating = TermFile(directory), FloatingProcesses(directory)
     timer = Timer(clock=time.CLOCK_BOOTTIME)
     last_found_at = read_boot_clock()

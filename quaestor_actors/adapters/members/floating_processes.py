@@ -20,7 +20,10 @@ from quaestor_actors.core.spec import Slot
 
 
 class FloatingProcesses:
-    """The floating members of one cluster, found by the directory of its agents' state files."""
+    """Finds and kills the floating members of one cluster on this host.
+
+    The cluster is identified by the directory of its agents' state files.
+    """
 
     def __init__(self, directory: Path) -> None:
         """Store the directory of the state files; nothing is read yet."""

@@ -55,7 +55,7 @@ _POLL_INTERVAL_S = 0.01
 _MAX_SHEBANG_BYTES = 256
 """The bytes of a script that the system reads at most to find its interpreter; see execve(2)."""
 _MAX_GROUPS = 65_536
-"""NGROUPS_MAX of Linux."""
+"""The maximum number of groups that a user can have on Linux (NGROUPS_MAX)."""
 _DEFAULT_SHELL = "/bin/sh"
 """The shell that an empty field in the user database stands for; see passwd(5)."""
 
@@ -113,7 +113,7 @@ def _build_etcd_options(
 
 
 def pin_to_release(spec: LaunchSpec) -> LaunchSpec:
-    """Return the specification with the paths of its own release, even if its symlinks have changed since.
+    """Return a launch spec whose paths lead to its original release, even if symlinks have changed.
 
     Raises:
         UnresponsiveError: a link does not answer.
@@ -184,7 +184,9 @@ def remove_secrets(environment: Mapping[str, str]) -> Mapping[str, str]:
 
 
 def remove_risky_pwd_variables(environment: Mapping[str, str], directory: str | None) -> Mapping[str, str]:
-    """Return the environment to inherit for a process that starts in `directory` (None: the current one).
+    """Return an environment without `PWD` and `OLDPWD` where they could point to a dead mount.
+
+    The environment is for a process that starts in `directory`, or in the current one if that is None.
 
     A shell accesses the directories in `PWD` and `OLDPWD`, and would wait for a dead mount that it does not need.
     """
@@ -201,7 +203,10 @@ def _build_environment(
     port: int | None,
     environment: Mapping[str, str],
 ) -> dict[str, str]:
-    """Return a member's environment; of two variables with the same name, the later one counts."""
+    """Build the environment variables of a member's process.
+
+    Of two variables with the same name, the later one counts.
+    """
     variables = {
         **_select_inherited_variables(spec, environment),
         **({} if spec.token is None else {FENCING_TOKEN_VARIABLE: str(spec.token)}),
@@ -247,7 +252,7 @@ class UserAccount:
 
     @property
     def is_current_user(self) -> bool:
-        """Whether this process already runs as that user."""
+        """Whether this process already runs under this account."""
         return self.uid == os.geteuid()
 
     @property
@@ -257,7 +262,7 @@ class UserAccount:
 
 
 def look_up_account(spec: LaunchSpec) -> UserAccount | None:
-    """Return the account that a member runs as; None if its agent names no user.
+    """Return the user account that a member runs as, or None if its agent names no user.
 
     Every start looks it up anew, so a changed group membership counts from the next start on.
 
@@ -328,7 +333,10 @@ def _open_log(path: Path) -> int:
 
 
 def _can_use_posix_spawn(spec: LaunchSpec, account: UserAccount | None) -> bool:
-    """Return whether a start keeps the user, and sets no field but those that posix_spawn(3) is known to apply."""
+    """Return whether posix_spawn(3) can start a member, so that no fork is needed.
+
+    The start must keep the user, and set only fields that posix_spawn is known to apply.
+    """
     others = (each for each in fields(spec) if each.name not in _POSIX_SPAWN_FIELDS)
     changes_user = account is not None and not account.is_current_user
     return not changes_user and all(getattr(spec, each.name) in (None, (), each.default) for each in others)
@@ -374,7 +382,9 @@ def _start_on_thread(
 
 
 def require_responsive_paths(spec: LaunchSpec) -> None:
-    """Check that the directory, the program and the interpreter of a start answer, whether they exist or not.
+    """Check that the file systems of a member's directory, program and interpreter respond.
+
+    The paths need not exist.
 
     Raises:
         UnresponsiveError: one of them does not answer.
@@ -392,7 +402,7 @@ def require_responsive_paths(spec: LaunchSpec) -> None:
 
 @functools.cache
 def _prepare_process_for_spawning() -> tuple[int, ...]:
-    """Prepare this process for starting members; return the signals that must have their default effect in them."""
+    """Prepare this process for starting members, and return the signals to reset in each member."""
     _keep_descriptors_private()
     # A pidfd tells the end of each member. Thespian's handler would connect to this process first, for each of them.
     if callable(signal.getsignal(signal.SIGCHLD)):
@@ -447,7 +457,7 @@ def _start_with_popen(
 
 
 def _build_preexec_function(spec: LaunchSpec, account: UserAccount | None) -> Callable[[], None] | None:
-    """Return the function that the new process runs before exec; None if it has no limits.
+    """Return the function that applies a member's limits before exec, or None if it has no limits.
 
     Only a Python function can set limits there. Set on the running program, they would come after it has read them.
     Set on the supervisor, they would bind the supervisor, hard limits for good. The function also changes the user,
@@ -521,7 +531,10 @@ def _exists(path: str) -> bool:
 
 
 def _explain_preexec_error(spec: LaunchSpec) -> str:
-    """Return why the preparation of a new process failed: its directory, a limit, or the change of user."""
+    """Return a message that says why a new process failed before exec.
+
+    The cause is its directory, a limit, or the change of user.
+    """
     directory = spec.working_directory
     if directory is not None and not (os.path.isdir(directory) and os.access(directory, os.X_OK)):  # noqa: PTH112 - raises not
         return f"cannot enter the working directory {directory}; create it, or correct workingDirectory"

@@ -77,7 +77,10 @@ def is_service_main_process(launcher: int) -> bool:
 
 
 def find_cluster_pids(launcher: int, agents_directory: Path) -> set[int]:
-    """Return the cluster's processes in the group in which its launcher was started; see `detect_cgroup_rights`."""
+    """Return the pids of the cluster's processes in the cgroup in which its launcher was started.
+
+    The arguments are those of `detect_cgroup_rights`.
+    """
     home = control_groups.find_base_cgroup(launcher)
     parents = {} if home is None else _read_parent_pids(home)
     if home is None or not parents or is_service_main_process(launcher):
@@ -91,7 +94,10 @@ def find_cluster_pids(launcher: int, agents_directory: Path) -> set[int]:
 
 
 def _find_detaching_parent(launcher: int) -> int:
-    """Return the command that has forked a launcher and waits for its start (`--detach`); else the launcher."""
+    """Return the pid of the `--detach` command that waits for a launcher, else the launcher's pid.
+
+    That command has forked the launcher, and waits for its start.
+    """
     try:
         process = psutil.Process(launcher)
         parent = process.parent()
@@ -123,7 +129,7 @@ def _read_effective_uid(pid: int) -> int:
 
 
 def _describe_process(pid: int) -> str:
-    """Return a process as text for people; empty if it has ended."""
+    """Return the name and pid of a process for a message, or an empty string if it has ended."""
     try:
         return f"{psutil.Process(pid).name()}, pid {pid}" if pid else "one outside this container"
     except psutil.Error:
@@ -140,7 +146,10 @@ def _may_write(uid: int, path: Path) -> bool:
 
 
 def _is_delegated(home: Path) -> bool:
-    """Return whether systemd has delegated a group. Root may write to every group, so permissions do not tell."""
+    """Return whether systemd has delegated the management of a cgroup to its unit.
+
+    Root may write to every cgroup, so permissions do not tell.
+    """
     if (unit := find_systemd_unit(home)) is None:
         return False
     # systemd changes the owner of a system unit's group only to delegate it. That needs no bus.
@@ -169,7 +178,7 @@ def _is_unit_delegated(unit: EnclosingSystemdUnit) -> bool:
 def find_unenforceable_limits(
     spec: ClusterSpec, rights: CgroupRights, *, is_running: bool
 ) -> Iterator[UnenforcedLimit]:
-    """Yield the limits that a launcher with these rights cannot enforce.
+    """Yield the configured CPU and memory limits that a launcher with these rights cannot enforce.
 
     Args:
         spec: of its cluster.

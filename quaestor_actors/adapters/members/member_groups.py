@@ -23,7 +23,10 @@ _log = logging.getLogger(__name__)
 
 
 def join_cgroup(group: Path) -> None:
-    """Move this process into a group. A new member calls it before its program runs, and before it changes its user."""
+    """Move this process into a cgroup.
+
+    A new member calls this before its program runs, and before it changes its user.
+    """
     try:
         control_groups.write_control_file(group / "cgroup.procs", "0")
     except OSError as error:
@@ -32,12 +35,14 @@ def join_cgroup(group: Path) -> None:
 
 
 def list_controllers(group: Path) -> list[str]:
-    """Return the controllers that can limit a group now."""
+    """Return the names of the controllers that are available in a cgroup."""
     return control_groups.read_words(group / "cgroup.controllers")
 
 
 def apply_limits(group: Path, limits: CgroupLimits) -> None:
-    """Write those limits of a group whose controllers it has. The launcher has reported the missing controllers.
+    """Write CPU and memory limits into a cgroup, skipping those whose controller is missing.
+
+    The launcher has reported the missing controllers.
 
     Raises:
         OSError: the kernel refuses a limit.
@@ -57,11 +62,16 @@ class MemberCgroups:
         """Store the directory with the cluster's state files, which distinguishes it from other clusters."""
         self._cluster = str(agents_directory)
         self._groups_by_pid: dict[int, Path] = {}
-        """The group of each member by pid. A group stays until the member's exit is explained, even if empty."""
+        """The cgroup directory of each member, by pid.
+
+        A cgroup stays until the member's exit is explained, even if it is empty.
+        """
         self._may_have_leftovers = True
 
     def create_group(self, limits: CgroupLimits, *, member: str, environment_tag: str) -> Path | None:
-        """Create a group for a member's process; None if the launcher may create none (it has reported that).
+        """Create a cgroup with limits for a member's process, or return None if that is not allowed.
+
+        The launcher has then already reported that it may create none.
 
         Raises:
             OSError: the kernel refuses the group or a limit.
@@ -78,29 +88,32 @@ class MemberCgroups:
         return group
 
     def find_group(self, pid: int) -> Path | None:
-        """Return the group of a live member; None: it has none of its own."""
+        """Return the cgroup of a live member, or None if it has none of its own."""
         group = control_groups.find_process_cgroup(pid)
         return group if group is not None and self._parse_limits(group) is not None else None
 
     def has_limit(self, pid: int, controller: CgroupController) -> bool:
-        """Return whether a live member has a limit of this kind."""
+        """Return whether a live member's cgroup has a limit for this controller."""
         if (group := self.find_group(pid)) is None or (limits := self._parse_limits(group)) is None:
             return False
         first, *_ = limits.build_control_files(controller)
         return control_groups.read_words(group / first)[:1] not in ([], ["max"])
 
     def track_group(self, pid: int, group: Path | None) -> None:
-        """Remember the group of a member, if it has one: /proc does not name it after the member's end."""
+        """Remember the cgroup of a member, if it has one.
+
+        /proc does not name the cgroup after the member has ended.
+        """
         if group is not None:
             self._groups_by_pid[pid] = group
 
     def untrack_group(self, pid: int) -> None:
-        """Forget the group of a member that keeps running."""
+        """Forget the cgroup of a member that keeps running."""
         if self._groups_by_pid.pop(pid, None) is not None:
             self._may_have_leftovers = True
 
     def release_and_explain_exit(self, pid: int) -> str | None:
-        """Remove the group of a member that has ended; return the reason if its limit has killed it."""
+        """Remove the cgroup of an ended member, and return a message if its memory limit killed it."""
         if (group := self._groups_by_pid.pop(pid, None)) is None or (limits := self._parse_limits(group)) is None:
             return None
         try:
@@ -115,14 +128,20 @@ class MemberCgroups:
         return explain_oom_kill(limits, events)
 
     def remove_empty_groups(self) -> None:
-        """Remove the groups whose last process ended later than the member, or while no supervisor ran."""
+        """Remove the members' cgroups that are empty and no longer tracked.
+
+        Their last process ended later than the member, or while no supervisor ran.
+        """
         if self._may_have_leftovers:
             followed = set(self._groups_by_pid.values())
             removed = [_remove_group(group) for group, _ in self.iter_groups() if group not in followed]
             self._may_have_leftovers = not all(removed)
 
     def iter_groups(self) -> Iterator[tuple[Path, CgroupLimits]]:
-        """Yield the groups of this cluster's members, which are siblings of this process's, with their limits."""
+        """Yield the cgroup of each of this cluster's members, with its limits.
+
+        These cgroups are siblings of the cgroup of this process.
+        """
         home = control_groups.find_base_cgroup(os.getpid())
         for group in home.iterdir() if home is not None and os.access(home, os.W_OK) else ():
             if (limits := self._parse_limits(group)) is not None:
@@ -133,7 +152,7 @@ class MemberCgroups:
 
 
 def _remove_group(group: Path) -> bool:
-    """Remove a group with the groups that its member has made; return False if it still has processes."""
+    """Remove a cgroup and the cgroups nested in it, and return False if it still has processes."""
     try:
         for directory, _, _ in os.walk(group, topdown=False):
             Path(directory).rmdir()

@@ -29,14 +29,17 @@ _OOM_KILL_PATTERN = re.compile(
     rb"Killed process (\d+) \(.*\) total-vm:\d+kB, anon-rss:(\d+)kB, file-rss:(\d+)kB(?:, shmem-rss:(\d+)kB)?"
 )
 _ROOT_PID_NAMESPACE = "pid:[4026531836]"
-"""The pid namespace whose pids the kernel's log has. In a container, processes have other pids."""
+"""The host's initial pid namespace, whose pids appear in the kernel's log.
+
+In a container, processes have other pids.
+"""
 
 
 class OomKillDetector:
-    """Attributes the kernel's out-of-memory kills to members, by counting the kills that it knows already."""
+    """Detects whether a member's exit was an out-of-memory kill, by watching the kernel's kill count."""
 
     def __init__(self, counter: Path | None = None) -> None:
-        """Start from the current number of kills.
+        """Read the kernel's current count of out-of-memory kills as the baseline.
 
         Args:
             counter: a file with a line `oom_kill` and the number; None: the one that counts the fewest processes of
@@ -46,11 +49,17 @@ class OomKillDetector:
         self._known_kill_count = self._read_kill_count()
 
     def refresh_kill_count(self) -> None:
-        """Treat all kills so far as those of other processes. Frequent calls make wrong attributions rarer."""
+        """Read the count of out-of-memory kills again, so that earlier kills are not blamed on members.
+
+        Frequent calls make wrong attributions rarer.
+        """
         self._known_kill_count = self._read_kill_count()
 
     def explain_exit(self, ending: ProcessExit, pid: int) -> ProcessExit:
-        """Return how a process ended, with the memory that it had if the kernel has killed it for that."""
+        """Return a process's exit, with the reason replaced if it was an out-of-memory kill.
+
+        The new reason includes the memory that the process had.
+        """
         if (
             ending.reason not in {_SIGKILL_REASON, _CHILD_KILLED_REASON, UNKNOWN_EXIT_REASON}
             or self._read_kill_count() <= self._known_kill_count
@@ -80,7 +89,10 @@ class OomKillDetector:
 
 
 def _find_kill_counter_file() -> Path:
-    """Return the file that counts the kills in the control group of this process, or else on the whole machine."""
+    """Return the file that counts the out-of-memory kills in this process's cgroup or on the machine.
+
+    The machine's file is the fallback.
+    """
     groups = Path("/proc/self/cgroup").read_text().splitlines()
     own = next((line.removeprefix("0::/") for line in groups if line.startswith("0::/")), "")
     # Members with limits are beside the launcher's group, and the parent counts for all of them.
@@ -89,7 +101,10 @@ def _find_kill_counter_file() -> Path:
 
 
 def _read_logged_kills() -> Mapping[int, int] | None:
-    """Return the bytes of each process that was killed for memory, by pid; None if the log cannot be read here."""
+    """Return the memory in bytes of each out-of-memory victim in the kernel's log, by pid.
+
+    Return None if the log cannot be read here.
+    """
     if str(Path("/proc/self/ns/pid").readlink()) != _ROOT_PID_NAMESPACE:
         return None
     try:

@@ -37,7 +37,7 @@ watch = watched_process.open_pidfd
 forget = watched_process.close_pidfd
 
 UNKNOWN_EXIT_REASON = "ended; exit status unknown, as an earlier supervisor had started it"
-"""The reason of a `ProcessExit` whose exit status the kernel has reported to another parent."""
+"""The exit reason of a process whose exit status is unknown, because it had another parent."""
 _KILOBYTE = 1024
 _PAGE_BYTES = os.sysconf("SC_PAGESIZE")
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
@@ -51,11 +51,17 @@ class ProcessExit:
     reason: str
     """The reason of the exit, as text for people."""
     is_normal: bool
-    """Whether it exited with code 0. False if the code is unknown, as the process is not this one's child."""
+    """Whether the process exited with code 0.
+
+    It is False if the code is unknown because the process is not a child of this one.
+    """
     peak_bytes: int | None = None
-    """The most resident memory that it or one of its children had; None: not known."""
+    """The peak resident memory of the process or one of its children, or None if it is unknown."""
     code: int | None = None
-    """Its exit code; 128 plus the number of the signal if one has ended it, as in a shell; None: not known."""
+    """The exit code of the process, or None if it is unknown.
+
+    If a signal has ended the process, it is 128 plus the number of the signal, as in a shell.
+    """
 
 
 def spawn(
@@ -83,13 +89,13 @@ def spawn(
 
 
 def watch_pid(pid: int) -> WatchedProcess | None:
-    """Open a descriptor on the live process that has this pid now; None if there is none."""
+    """Open a pidfd for the live process that has this pid now, or return None if there is none."""
     ticks = read_start_ticks(pid)
     return None if ticks is None else watch(ProcessId(pid=pid, start_ticks=ticks))
 
 
 def watch_child(pid: int) -> WatchedProcess:
-    """Open a descriptor on a child of this process that was not reaped yet, dead or alive."""
+    """Open a pidfd for a child of this process that has not been reaped yet, dead or alive."""
     pidfd = system_calls.pidfd_open(pid)
     # An unreaped child has its entry in /proc also after its end.
     _, ticks = proc_stat.read_state_and_start(pid)
@@ -103,13 +109,16 @@ def wait_for_exit(watched: WatchedProcess, *, timeout_s: float) -> bool:
 
 
 def kill(watched: WatchedProcess, number: signal.Signals = signal.SIGKILL) -> None:
-    """Send a signal to the process itself, and not to its group; nothing happens if it has ended already."""
+    """Send a signal to one process, but not to its process group.
+
+    Nothing happens if the process has already ended.
+    """
     with contextlib.suppress(ProcessLookupError):
         system_calls.pidfd_send_signal(watched.pidfd, number)
 
 
 def signal_group(watched: WatchedProcess, number: signal.Signals) -> None:
-    """Send a signal to the process and to all that it started in its session's process group.
+    """Send a signal to a member's process and to all others in its process group.
 
     Call this only while the process is not reaped: until then its pid, which is also its group's id, is not reused.
     """
@@ -155,7 +164,7 @@ def reap(watched: WatchedProcess) -> ProcessExit:
 
 
 def _compute_peak_bytes(usage: resource.struct_rusage) -> int | None:
-    """Return the most memory that a child had; None if that was less than this process has had.
+    """Return the peak memory of a child process, or None if it is not above this process's own peak.
 
     The kernel also counts the memory that the child shared with this process before it became another program.
     """
@@ -171,7 +180,10 @@ def _format_signal_name(number: int) -> str:
 
 
 def rss_bytes(pid: int) -> int | None:
-    """Return the resident memory of a process, as roughly as the kernel counts it; None for a zombie or no process."""
+    """Return the resident memory of a process in bytes, or None for a zombie or a missing process.
+
+    The kernel counts it only roughly.
+    """
     try:
         resident = int(proc_stat.read_small_file(f"/proc/{pid}/statm").split()[1])
     except (FileNotFoundError, ProcessLookupError):
@@ -189,7 +201,10 @@ def is_stopped(pid: int) -> bool:
 
 
 def listens_on(process: ProcessId, port: int) -> bool:
-    """Return whether a process, or one that it has started, listens on a port; False if this user cannot see that."""
+    """Return whether a process, or one that it has started, listens on a port.
+
+    The result is False if this user cannot see that.
+    """
     try:
         return bool(find_open_sockets(process, {each.inode for each in list_listening_sockets(port)}))
     except OSError:
@@ -197,7 +212,10 @@ def listens_on(process: ProcessId, port: int) -> bool:
 
 
 def read_activity(process: ProcessId) -> ProcessActivity | None:
-    """Return whether a process works or sleeps at this moment, see proc_pid_stat(5); None if it has ended."""
+    """Return a process's CPU time and whether it is running or blocked, or None if it has ended.
+
+    See proc_pid_stat(5).
+    """
     try:
         # The command name in parentheses may itself hold spaces and parentheses: count fields after the last one.
         fields = proc_stat.read_small_file(f"/proc/{process.pid}/stat").rpartition(b")")[2].split()

@@ -24,9 +24,12 @@ class SessionUsage:
     """The usage of all processes in one session together."""
 
     cpu_percent: float | None
-    """Percent of one CPU since the last measurement; None: this is the first one."""
+    """The CPU use since the last measurement in percent of one CPU, or None at the first measurement."""
     memory_bytes: int
-    """Resident memory; memory that processes share counts for each of them."""
+    """The resident memory of the session's processes, in bytes.
+
+    Memory that processes share counts for each of them.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,15 +40,18 @@ class _ProcessSample:
     """The start time, which identifies the process together with the pid, because pids are reused."""
     cpu_ticks: int
     children_ticks: int
-    """The CPU time of its children that have ended, including that of their children."""
+    """The CPU time of the process's ended children and their descendants, in clock ticks."""
     resident_pages: int
 
 
 class UsageMeter:
-    """Measures sessions by the pids of their leaders, and compares each measurement with the one before."""
+    """Measures the CPU percentage and the memory of process sessions.
+
+    A session is named by the pid of its leader. Each measurement is compared with the one before.
+    """
 
     def __init__(self, *, clock: Callable[[], float] = time.monotonic) -> None:
-        """Begin without any measurement.
+        """Create a meter that has no previous measurement yet.
 
         Args:
             clock: monotonic seconds.
@@ -56,7 +62,7 @@ class UsageMeter:
         self._cpu_percent_by_pid: dict[int, float] = {}
 
     def measure(self, pids: Iterable[int]) -> dict[int, SessionUsage]:
-        """Return the usage of these processes' sessions, without those that have ended."""
+        """Return the CPU and memory usage of the sessions that these pids lead, omitting ended ones."""
         processes = list(_sample_processes())
         members = _group_by_session(pids, processes)
         self._measure_cpu_percent(members, processes)
@@ -96,19 +102,25 @@ class SessionTotal:
     cpu_s: float
     """The CPU time in seconds. It never decreases."""
     memory_bytes: int
-    """Resident memory; memory that processes share counts for each of them."""
+    """The resident memory of the session's processes, in bytes.
+
+    Memory that processes share counts for each of them.
+    """
 
 
 class UsageTotals:
     """Adds up the CPU time of sessions, also that of children that have ended."""
 
     def __init__(self) -> None:
-        """Begin without any measurement."""
+        """Create a meter that has no previous measurement yet."""
         self._ticks_by_leader: dict[int, tuple[int, int]] = {}
-        """By leader pid: its session's ticks at the last measurement, and the ticks lost with ended processes."""
+        """The CPU ticks counted so far for each session, by the pid of its leader.
+
+        Each value has the session's ticks at the last measurement, and the ticks lost with ended processes.
+        """
 
     def measure(self, pids: Iterable[int]) -> dict[int, SessionTotal]:
-        """Return the totals of these processes' sessions, without those that have ended."""
+        """Return the total CPU time and memory of the sessions that these pids lead, omitting ended ones."""
         found = {pid: members for pid, members in _group_by_session(pids, _sample_processes()).items() if members}
         counted = {}
         for pid, members in found.items():

@@ -25,7 +25,10 @@ from quaestor_actors.util.bounded import UnresponsiveError
 
 
 def locate_executable(spec: AgentSpec) -> AgentSpec:
-    """Return the specification with the program's current path, if none was found when it was read."""
+    """Return an agent's spec with the path at which its program is found now.
+
+    This applies if the program was not found when the configuration was read.
+    """
     found = next((place for place in spec.places if _is_usable(place)), spec.executable)
     return spec if found == spec.executable else replace(spec, executable=found)
 
@@ -37,7 +40,7 @@ def _is_usable(program: str) -> bool:
 
 
 def describe_missing_prerequisite(spec: AgentSpec) -> str:
-    """Return which prerequisite of an agent's members is missing for now; empty if none is."""
+    """Describe what is missing for now to start an agent's members, or return an empty string."""
     if not spec.members or spec.executable is None:
         return ""
     try:

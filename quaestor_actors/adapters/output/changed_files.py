@@ -15,16 +15,19 @@ POLL_INTERVAL_S = 0.25
 
 
 class FileChangeDispatcher:
-    """Shares one inotify instance among all readers of a process, as a user may have only some hundred."""
+    """Dispatches the file changes from one inotify instance to all readers in this process.
+
+    A user may have only some hundred inotify instances.
+    """
 
     def __init__(self) -> None:
-        """Begin without readers."""
+        """Create a dispatcher that has no readers yet."""
         self._watch: OneShotFileWatch | None = None
         self._paths_by_watch: dict[int, set[Path]] = {}
         self._readers: set[ChangedFiles] = set()
 
     def add_reader(self, reader: ChangedFiles) -> None:
-        """Report changes to a reader, until it is removed."""
+        """Register a reader, which is then notified of file changes until it is removed."""
         if self._watch is None:
             self._watch = OneShotFileWatch()
             if self._watch.fd is not None:
@@ -78,7 +81,7 @@ def _add_watch(watch: OneShotFileWatch, path: Path) -> int | None:
 
 
 class ChangedFiles:
-    """The files and directories of one reader that have changed since it last read them."""
+    """Tracks which of one reader's files and directories have changed since it last read them."""
 
     def __init__(self, changes: FileChangeDispatcher, paths: Iterable[Path]) -> None:
         """Start with all files counted as changed, because the reader has read none."""
@@ -97,13 +100,13 @@ class ChangedFiles:
             self.notify_changes({path})
 
     def notify_changes(self, paths: set[Path]) -> None:
-        """Wake the reader if its files are among these."""
+        """Record which of the reader's files are among these changed paths, and wake it if any are."""
         if found := self._paths & paths:
             self._changed_paths |= found
             self._change_event.set()
 
     async def wait_for_changes(self, timeout_s: float | None = None) -> set[Path]:
-        """Wait until files have changed, and return them; empty if none has within the time."""
+        """Wait until files have changed and return them, or return an empty set after the timeout."""
         try:
             async with asyncio.timeout(
                 min(timeout_s or POLL_INTERVAL_S, POLL_INTERVAL_S) if self._unwatched_paths else timeout_s

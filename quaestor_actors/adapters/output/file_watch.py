@@ -11,7 +11,10 @@ from pathlib import Path
 from quaestor_actors.adapters.machine import inotify
 
 _CHANGE_EVENTS = inotify.MODIFY | inotify.ATTRIB | inotify.DELETE_SELF | inotify.MOVE_SELF
-"""The events that count as a change. Removing an open file changes its attributes: the link count."""
+"""The inotify events that count as a change of a file.
+
+Removing an open file changes one of its attributes, the link count.
+"""
 
 
 class OneShotFileWatch(inotify.Inotify):
@@ -22,11 +25,14 @@ class OneShotFileWatch(inotify.Inotify):
         return self.add_watch(path, _CHANGE_EVENTS | inotify.ONESHOT)
 
     def watch_directory(self, path: Path) -> int | None:
-        """Watch a directory for the next file that is created or moved there; return as `add_watch` does."""
+        """Watch a directory for the next file that is created or moved there.
+
+        Return the watch's number, or None on failure.
+        """
         return self.add_watch(path, inotify.CREATE | inotify.MOVED_TO | inotify.ONESHOT)
 
     def read_triggered_watches(self) -> tuple[set[int], bool]:
-        """Return the watches that have ended with a change, and whether the kernel has lost some reports."""
+        """Return the numbers of the watches that have fired, and whether the kernel has lost events."""
         found: set[int] = set()
         is_incomplete = False
         for number, what, _ in self.read_events():

@@ -1,4 +1,7 @@
-"""Finds the times of a member's lines in the offset index of `adapters.output.write_times`."""
+"""Finds out when the lines of a member's log were written, from the index of write times.
+
+`adapters.output.write_times` writes that offset index.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ class LineTimes:
     def __init__(
         self, times_record: tuple[IndexHeader, OffsetIndex] | None, log: stat_result, *, is_live: bool, is_watched: bool
     ) -> None:
-        """Build the times from the offset index of a file.
+        """Load the write times of one log file from its index of sizes and times.
 
         Args:
             times_record: the file's offset index; None: there is none, as for logs of earlier versions.
@@ -66,7 +69,7 @@ class LineTimes:
         self._sizes.append(log.st_size)
 
     def find_offset_range(self, since: float | None, until: float | None) -> tuple[int, int]:
-        """Return the two offsets between which the lines end that were written in a period.
+        """Return the byte range of the log in which the lines of a period of time end.
 
         Lines whose time is not known are among them if they may be of that period. If it is not even known when the
         first of them was written, they are not.
@@ -80,7 +83,10 @@ class LineTimes:
         return self._sizes[first - 1] if first else 0, self._sizes[last - 1] if last else 0
 
     def split_by_time(self, offset: int, data: bytes) -> Iterator[tuple[float | None, bytes]]:
-        """Cut a part of the file into pieces, each with the time of the lines that end in it."""
+        """Split bytes read from the log into pieces, each with the time at which its lines were written.
+
+        A line belongs to the piece in which it ends.
+        """
         place, begin = bisect_left(self._sizes, offset + 1), 0
         while begin < len(data):
             end = self._sizes[place] - offset if place < len(self._sizes) else len(data)
@@ -119,7 +125,10 @@ def load_line_times(
 
 
 def _align_with_current_clock(times_record: tuple[IndexHeader, OffsetIndex] | None) -> tuple[float, OffsetIndex]:
-    """Return the time of the boot from which the index's times count, and the offset index."""
+    """Return the boot time to which an index's times are relative, together with the index.
+
+    The boot time is corrected if the wall clock has been set.
+    """
     booted = time.time() - read_boot_clock()
     if times_record is None:
         return booted, OffsetIndex(array("d", [-inf]), array("Q", [0]))

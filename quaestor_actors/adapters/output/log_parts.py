@@ -1,4 +1,4 @@
-"""The parts of a member's log and of its rotated files that have the wanted lines, and the lines in them."""
+"""Finds and reads the requested lines in a member's log and in its rotated files."""
 
 from __future__ import annotations
 
@@ -16,35 +16,44 @@ from quaestor_actors.errors import OperationError
 from quaestor_actors.util import paths
 
 _BLOCK_BYTES = 65536
-"""The bytes to read at a time. A command may read the logs of a thousand members at once."""
+"""The number of bytes to read from a log at a time.
+
+A command may read the logs of a thousand members at once.
+"""
 MAX_LINE_BYTES = 16 << 20
 
 TimedLines = tuple[float | None, list[bytes]]
-"""When lines were written, in seconds since the epoch, or None if that is not known; and the lines."""
+"""A batch of log lines with the time at which they were written.
+
+The time is in seconds since the epoch, or None if it is not known.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LineQuery:
-    """Which lines of a log are wanted, rotated files included."""
+    """A query that selects lines of a log and of its rotated files."""
 
     count: int | None = None
-    """The number of lines to read from the end; None: all."""
+    """The number of lines to read from the end of the log, or None for all lines."""
     end: int | None = None
-    """The offset in the log at which to stop; None: at its end."""
+    """The offset in the log at which to stop reading, or None for its end."""
     max_bytes: int | None = None
-    """A limit in bytes. If there is more, one byte more is read, and the first line may lack its beginning."""
+    """The maximum number of bytes to read from the end of the log, or None for no limit.
+
+    If there is more, one extra byte is read, and the first line may lack its beginning.
+    """
     since: float | None = None
     """The time before which lines are left out, in seconds since the epoch."""
     until: float | None = None
     """The time after which lines are left out, in seconds since the epoch."""
     includes_times: bool = False
-    """Whether the lines' times are wanted, too."""
+    """Whether the time at which each line was written is returned with the line."""
     is_watched: bool = True
     """Whether a supervisor watches the log now."""
     max_line_bytes: int = MAX_LINE_BYTES
     """The maximum length of a line in bytes. A longer line is returned in parts."""
     block_bytes: int = _BLOCK_BYTES
-    """How many bytes are read at a time, and held until their lines are taken."""
+    """The number of bytes to read at a time, which stay in memory until their lines are consumed."""
 
     @property
     def needs_times(self) -> bool:
@@ -75,7 +84,7 @@ def read_lines_in_order(path: Path, wanted: LineQuery) -> Iterator[TimedLines]:
 
 
 def read_inode(path: Path) -> int | None:
-    """Return the inode of a file; None: there is none."""
+    """Return the inode of a file, or None if the file does not exist."""
     try:
         return path.stat().st_ino
     except FileNotFoundError:
@@ -83,7 +92,7 @@ def read_inode(path: Path) -> int | None:
 
 
 def _find_file_ranges(path: Path, wanted: LineQuery, files: ExitStack) -> list[_FileRange]:
-    """Return the parts that have the wanted lines, the oldest first."""
+    """Return the byte ranges of the log files that hold the requested lines, the oldest first."""
     found: list[_FileRange] = []
     missing, remaining_bytes = wanted.count, None if wanted.max_bytes is None else wanted.max_bytes + 1
     names = list(_iter_log_and_rotated_files(path))
@@ -116,7 +125,7 @@ def _find_file_ranges(path: Path, wanted: LineQuery, files: ExitStack) -> list[_
 
 
 def _find_period_offsets(file: BinaryIO, size: int, times: LineTimes | None, wanted: LineQuery) -> tuple[int, int]:
-    """Return the offsets between which a file has the lines of the wanted period."""
+    """Return the byte range of a log file that holds the lines of the requested period of time."""
     if times is None or (wanted.since is None and wanted.until is None):
         return 0, size
     begin, end = times.find_offset_range(wanted.since, wanted.until)
@@ -139,7 +148,10 @@ def _find_line_start(file: BinaryIO, offset: int) -> int:
 
 
 def _find_tail_start(file: BinaryIO, first: int, end: int, missing: int | None) -> tuple[int, int | None]:
-    """Return where the last `missing` lines between two offsets begin, and how many are still missing."""
+    """Find the offset at which the last `missing` lines of a byte range begin.
+
+    Return it with the number of lines that are still missing.
+    """
     if missing is None:
         return first, None
     while end > first:
@@ -156,7 +168,10 @@ def _find_tail_start(file: BinaryIO, first: int, end: int, missing: int | None) 
 def _read_timed_pieces(
     path: Path, parts: Iterable[_FileRange], block_bytes: int
 ) -> Iterator[tuple[float | None, bytes]]:
-    """Yield the content of the parts in pieces, each with the time of the lines that end in it."""
+    """Yield the bytes of log file ranges in pieces, each with the time at which it was written.
+
+    That is the time of the lines that end in the piece.
+    """
     rotated = read_inode(build_rotated_path(path, 1))
     for part in parts:
         for offset, data in _read_blocks(path, part, rotated, block_bytes):
@@ -167,7 +182,7 @@ def _read_timed_pieces(
 
 
 def _read_blocks(path: Path, part: _FileRange, rotated: int | None, block_bytes: int) -> Iterator[tuple[int, bytes]]:
-    """Yield the content of a part with its offsets, also if the log is rotated meanwhile.
+    """Yield the blocks of a log file range with their offsets, even if the log is rotated meanwhile.
 
     Args:
         path: of the log.
@@ -195,7 +210,10 @@ def _read_blocks(path: Path, part: _FileRange, rotated: int | None, block_bytes:
 
 
 def _find_rotated_copy(path: Path, rotated: int | None) -> Path | None:
-    """Return the file into which the log was rotated after the file with the inode `rotated`; None: gone."""
+    """Return the rotated file that now holds the log's earlier content, or None if it is gone.
+
+    It is the next newer one after the file with the inode `rotated`.
+    """
     for name in _iter_log_and_rotated_files(path):
         if name != path and read_inode(_get_next_older_path(path, name)) == rotated:
             return name

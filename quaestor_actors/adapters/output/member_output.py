@@ -1,4 +1,4 @@
-"""Reads the output of members: their log files with the rotated ones, from the end, or as it comes."""
+"""Reads members' log files and their rotated files, either the last lines or new ones as they come."""
 
 from __future__ import annotations
 
@@ -19,29 +19,41 @@ from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util import bounded, paths
 
 TimedLine = tuple[float | None, bytes]
-"""When a line was written, in seconds since the epoch, or None if that is not known; and the line."""
+"""A log line with the time at which it was written.
+
+The time is in seconds since the epoch, or None if it is not known.
+"""
 
 _BLOCK_BYTES = 65536
 MAX_READ_BYTES = 4 << 20
-"""The maximum bytes that one call reads of a file; the next calls read the rest."""
+"""The maximum number of bytes that one call reads from a log file.
+
+The next calls read the rest.
+"""
 _MAX_PARTIAL_LINE_BYTES = 1 << 20
 """The length up to which an unfinished line is held back. It may travel to another host and back."""
 _MAX_ROTATION_S = 5.0
-"""The seconds after which a rotation has certainly emptied the file."""
+"""The seconds after which a log rotation has certainly truncated the log file."""
 _TAIL_BYTES = 8192
 """The number of bytes that `read_log_excerpt` reads from the end of a file."""
 _STACK_BYTES = 32768
-"""The number of bytes that `read_last_error` reads from the end: an error may be above a long stack trace."""
+"""The number of bytes at the end of a log in which `read_last_error` searches for an error.
+
+An error may be above a long stack trace.
+"""
 _MAX_LINE_CHARS = 4000
 """The maximum number of characters that are read of a line."""
 _MAX_EXCERPT_CHARS = 500
-"""The maximum length of an excerpt. The status of thousands of failing members must fit one message."""
+"""The maximum number of characters in an excerpt of a member's log.
+
+The status of thousands of failing members must fit one message.
+"""
 _MAX_FOREIGN_LINES = 10
 """The maximum number of another process's lines that may follow an error in a shared file."""
 _SEPARATOR = " | "
 _ELLIPSIS = "…"
 _TERMINAL_SEQUENCE = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)?|[ -/]*[0-~])")
-"""Colours, titles and other sequences of ECMA-48."""
+"""The pattern of terminal escape sequences (ECMA-48), such as colours and window titles."""
 _REPLACEMENT_CHARACTER_RUN = re.compile("\ufffd{2,}")
 
 
@@ -107,7 +119,7 @@ def read_last_error(
     is_shared: bool = False,
     mask: Callable[[str], str] = str,
 ) -> str:
-    """Return the line that names the error with which the writer of a file has ended; empty if no line does.
+    """Return the log line with the error that ended a process, or an empty string if there is none.
 
     Args:
         path: the file.
@@ -129,7 +141,7 @@ def read_last_error(
 
 
 def _try_read_tail(path: Path, since: int, until: int | None, max_bytes: int) -> list[str]:
-    """Return the last lines that were written to a file between two sizes; none if it cannot be read."""
+    """Return the last lines of a file between two offsets, or an empty list if it cannot be read."""
     try:
         return bounded.read_with_timeout(path, _read_tail, path, since, until, max_bytes)
     except OSError:
@@ -152,7 +164,10 @@ def _read_tail(path: Path, since: int, until: int | None, max_bytes: int) -> lis
 
 
 def _truncate_line(line: str, max_chars: int) -> str:
-    """Return the beginning of a long line with an ellipsis, by which a mask knows that a secret may continue."""
+    """Cut a long line to a maximum length, and end it with an ellipsis.
+
+    The ellipsis tells the code that masks secrets that a secret may continue.
+    """
     return line if len(line) <= max_chars else line[: max_chars - len(_ELLIPSIS)] + _ELLIPSIS
 
 
@@ -164,7 +179,10 @@ def _make_printable(text: str) -> str:
 
 
 def _join_lines(newest_first: list[str], max_chars: int, separator: str = _SEPARATOR) -> str:
-    """Join as many of the last lines as fit. The very last is shortened if it does not fit."""
+    """Join as many of the newest lines as fit into `max_chars`.
+
+    The very last line is shortened if it does not fit.
+    """
     if not newest_first:
         return ""
     joined = newest_first[0]
@@ -182,7 +200,10 @@ def _join_lines(newest_first: list[str], max_chars: int, separator: str = _SEPAR
 def read_last_lines(
     path: Path, wanted: int | None, *, end: int | None = None, max_bytes: int | None = None
 ) -> list[bytes]:
-    """Return all lines of `iter_last_line_batches` as one list, which must fit into memory."""
+    """Return the last lines of a log and its rotated files as one list, which must fit into memory.
+
+    The arguments are those of `iter_last_line_batches`.
+    """
     return [line for lines in iter_last_line_batches(path, wanted, end=end, max_bytes=max_bytes) for line in lines]
 
 
@@ -228,7 +249,7 @@ class OutputFollower:
     def __init__(
         self, path: Path, position: OutputPosition | None = None, *, max_read_bytes: int = MAX_READ_BYTES
     ) -> None:
-        """Begin after the last whole line that the file has now, or continue from a position.
+        """Start reading after the log's current last whole line, or from a saved position.
 
         Args:
             path: the file.
@@ -245,13 +266,13 @@ class OutputFollower:
             )
         self.start_offset = position.offset
         self.position = position
-        """The position from which another follower can continue."""
+        """The current position in the log, from which another reader can continue."""
         self.is_behind = False
-        """Whether the last call left something to read."""
+        """Whether the last call of `read_new_lines` left some output unread."""
         self.has_missed_lines = False
-        """Whether lines are missing before those that the last call has returned."""
+        """Whether lines were lost before those that `read_new_lines` last returned."""
         self.written_at = 0.0
-        """The time of the last write that the last call has found, in seconds since the epoch."""
+        """The time of the log's last write as of the last read, in seconds since the epoch."""
 
     def read_new_lines(self) -> list[bytes]:
         """Return the new lines. An unfinished line stays for the next call."""
@@ -296,7 +317,7 @@ class OutputFollower:
         return lines
 
     def _was_emptied(self) -> bool:
-        """Return whether a rotation has emptied the file, which it does last."""
+        """Return whether a rotation has already truncated the log, which is its last step."""
         try:
             copy = self._rotated_path.stat()
         except FileNotFoundError:
@@ -336,7 +357,7 @@ class OutputFollower:
         return lines
 
     def _consume_rotated_part(self, data: bytes, end: int, *, is_name_restored: bool) -> list[bytes]:
-        """Return the lines of a part of the newest rotated file; the next call continues after them."""
+        """Split data from the newest rotated file into lines, and advance the position past them."""
         self.written_at = _read_mtime(self._rotated_path)
         lines, rest = self._split_whole_lines(data)
         at = replace(self.position, rest=rest, is_rotating=True)
@@ -344,7 +365,7 @@ class OutputFollower:
         return lines
 
     def _split_whole_lines(self, data: bytes) -> tuple[list[bytes], bytes]:
-        """Return the whole lines, and the beginning of an unfinished one."""
+        """Split bytes into whole lines and the beginning of an unfinished line."""
         whole, end, rest = data.rpartition(b"\n")
         if len(rest) > min(self._max_read_bytes, _MAX_PARTIAL_LINE_BYTES):
             whole, end, rest = whole + end + rest, b"\n", b""

@@ -1,4 +1,4 @@
-"""The log file of a live member, also after a user has removed or renamed it.
+"""Keeps a live member's output in its log file, even after a user has removed or renamed the file.
 
 A member has the file open, whatever its name is. A new file of the old name would stay empty. So a renamed file, for
 instance by logrotate, gets its name back. A removed file cannot get a name again. Its new content is moved to a new
@@ -30,7 +30,10 @@ _OUTPUT_FDS = (1, 2)
 _CHECKS_UNTIL_QUIET = 10
 _CHECKS_UNTIL_IDLE = 2
 _MAX_RECOVERED_BYTES = 65536
-"""The bytes to recover of a file that was removed while no supervisor ran; the user removed the rest."""
+"""The maximum bytes to recover from a log that was removed while no supervisor ran.
+
+The rest counts as removed by the user.
+"""
 _REMOVED_LOG_ADVICE = (
     "until the member is restarted, its output is copied to a new file each second; to make room, truncate a log "
     "instead of removing it, and use copytruncate in logrotate"
@@ -52,13 +55,19 @@ _TRANSIENT_ERRNOS = frozenset(
         errno.EAGAIN,
     }
 )
-"""The errors that may pass: a full, broken or unresponsive disk, or a removed directory."""
+"""The error numbers of temporary failures to open a log file.
+
+The causes are a full, broken or unresponsive disk, or a removed directory.
+"""
 _MAX_BUFFERED_BYTES = 10_000_000
-"""The maximum bytes of output that cannot be moved to the log. Beyond it, that output is discarded."""
+"""The maximum bytes of output that are buffered while they cannot be moved to the log.
+
+Beyond this limit, the buffered output is discarded.
+"""
 
 
 def open_output(path: Path) -> int:
-    """Open the file for the output of a process; open a file in memory if that is impossible now.
+    """Open the log file for a process's output, or a file in memory if the disk fails for now.
 
     Raises:
         OSError: the file cannot be written for a lasting reason.
@@ -78,7 +87,9 @@ def _open_to_append(path: Path) -> int:
 
 
 def open_own_output(path: Path) -> int:
-    """Open the log of one of quaestor's own processes like `open_output`, but in memory if it is remote.
+    """Open the log of one of quaestor's own processes, or a file in memory if the log is remote.
+
+    Otherwise this works like `open_output`.
 
     Closing a file waits for its server. So with such a file open, they could not start or end while that is away.
     """
@@ -97,9 +108,9 @@ class LogFileProblem:
     """A problem with a log file: it was removed or renamed, or could not be opened."""
 
     label: str
-    """A label of two words, like the name of a state."""
+    """A short label for the problem, such as `log removed`, which reads like the name of a state."""
     reason: str
-    """A sentence for the user."""
+    """A sentence that explains the problem to the user."""
 
 
 class OutputFile:
@@ -111,24 +122,29 @@ class OutputFile:
         self._process = process
         self._inode: tuple[int, int] | None = None
         self._size = 0
-        """The size of the file at the last check; for a removed file, the offset from which output is moved."""
+        """The size of the log at the last check.
+
+        For a removed file, it is the offset from which output is moved.
+        """
         self._is_at_path = False
         self.is_quiet = False
         """Whether the process has written nothing for a while."""
         self._unchanged_checks = 0
-        """How many checks in a row have found nothing new."""
+        """The number of checks in a row that have found no new output."""
         self._write_times = WriteTimeRecorder(path, found)
         self._close_lock = threading.Lock()
         self._is_closed = False
         self._unlinked_fd: int | None = None
-        """The descriptor of the file that has no name."""
+        """The descriptor of the removed or in-memory file that the member still writes to, if any."""
 
     def switch_process(self, process: ProcessId) -> None:
         """Track the output of another process, which writes to the same file."""
         self._process = process
 
     def check_file(self) -> LogFileProblem | None:
-        """Check that the output reaches the log's path, and move it there if not; return a new problem once.
+        """Check that the member's output reaches the log's path, and move it there if it does not.
+
+        A new problem is returned once.
 
         Raises:
             LogRotationError: the output cannot be moved; the next check tries again.
@@ -171,7 +187,7 @@ class OutputFile:
 
     @property
     def buffered_output_path(self) -> Path | None:
-        """The path of the file with the latest output, if that could not be moved to the log; else None."""
+        """The path of the file with output that could not be moved to the log, or None if there is none."""
         buffered_output_path = None if self._unlinked_fd is None else Path(f"/proc/self/fd/{self._unlinked_fd}")
         return (
             buffered_output_path
@@ -191,7 +207,7 @@ class OutputFile:
 
     @property
     def idle_state(self) -> tuple[int, int] | None:
-        """The inode and size of the file if it needs no check until it changes; None: check it again."""
+        """The inode and size of a log that needs no polling until it changes, or None if it still does."""
         is_done = self._is_at_path and self._unchanged_checks >= _CHECKS_UNTIL_IDLE and not self._write_times.is_behind
         return (self._inode[1], self._size) if is_done and self._inode is not None else None
 
@@ -216,7 +232,7 @@ class OutputFile:
         return True
 
     def close(self) -> None:
-        """Close the file."""
+        """Close the descriptor of the removed or in-memory file, if there is one."""
         self._is_closed = True
         with self._close_lock:
             removed, self._unlinked_fd = self._unlinked_fd, None
@@ -240,7 +256,10 @@ class OutputFile:
         return True
 
     def _recover_output(self) -> LogFileProblem | None:
-        """Restore the name of a renamed file, or begin to move the output of a removed one."""
+        """Recover the output of a member whose log was renamed or removed.
+
+        A renamed file gets its name back. The output in a removed file is moved from now on.
+        """
         found = self._open_process_output()
         if found is None:
             if self._inode is None and self._path.exists():
@@ -321,7 +340,7 @@ def writes_to_removed_file(path: Path, process: ProcessId) -> bool:
 
 
 def _matches_log_path(name: Path, path: Path) -> bool:
-    """Return whether the system's name of an open file is, or begins with, the path of a member's log."""
+    """Return whether the name of an open file in /proc is, or begins with, a member's log path."""
     return _is_in_memory(name, path) or (name.name.startswith(path.name) and name.parent == path.parent.resolve())
 
 
@@ -355,7 +374,7 @@ def move_output(removed: int, path: Path, start: int = 0) -> None:
 
 
 def _restore_name(renamed: int, name: Path, path: Path) -> None:
-    """Give a renamed file its previous name back, empty, and leave a copy of its content under the new name."""
+    """Rename a renamed log back to its path and empty it, leaving a copy under the other name."""
     kept = name.with_name(f"{name.name}.new")
     flags = rotation.WRITE_FLAGS | os.O_CREAT | os.O_TRUNC
     target = os.open(kept, flags, PRIVATE_MODE)

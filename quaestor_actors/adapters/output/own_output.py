@@ -1,4 +1,4 @@
-"""A standard error for quaestor's own processes that never blocks them.
+"""Wraps the standard error of quaestor's own processes so that writing never blocks them.
 
 It may be a pipe whose reader has stopped, a terminal after Ctrl+S, or a file on a disk that does not answer.
 """
@@ -16,11 +16,16 @@ from typing import TextIO, cast
 from quaestor_actors.util import bounded
 
 MAX_PENDING_TEXTS = 10_000
-"""The number of texts that wait while nothing can be written. Older ones are dropped."""
+"""The maximum number of writes that are queued while the stream is blocked.
+
+Older ones are dropped.
+"""
 
 
 def wrap_nonblocking(stream: TextIO, *, keep_file: Callable[[], None] = lambda: None) -> TextIO:
-    """Return a stream that writes each text at once, or as soon as possible. It ignores a closed or full file.
+    """Wrap a stream so that its writes never block, but are queued until they are possible.
+
+    The wrapper ignores a closed or full file.
 
     Args:
         stream: has the descriptor; one without a descriptor never blocks, and is returned itself.
@@ -75,9 +80,9 @@ class _NonBlockingStream(io.TextIOBase):
                 data = data[os.write(self.fileno(), data) :]
 
     def fileno(self) -> int:
-        """Return the descriptor."""
+        """Return the descriptor of the wrapped stream."""
         return self._stream.fileno()
 
     def isatty(self) -> bool:
-        """Return whether it is a terminal."""
+        """Return whether the wrapped stream is a terminal."""
         return self._stream.isatty()

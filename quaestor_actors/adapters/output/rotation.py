@@ -16,12 +16,18 @@ from quaestor_actors.util.atomic_file import PRIVATE_MODE
 from quaestor_actors.util.bounded import NO_ANSWER
 
 WRITE_FLAGS = os.O_WRONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
-"""The flags to open a file in the log directory. It follows no link, and a pipe of that name does not block it."""
+"""The `os.open` flags for writing a file in the log directory.
+
+With them no link is followed, and a pipe of that name does not block.
+"""
 _MIN_KEPT_BYTES = 1_000_000
 """The minimum bytes of each rotated file that are kept, however small the limit is."""
 _MAX_CATCH_UP_PASSES = 16
 _MAX_CATCH_UP_BYTES = 16 << 20
-"""The limits of `copy_new_output`, which would never end for a process that writes as fast as the copy."""
+"""The maximum bytes that `copy_new_output` copies of the output that arrives during a rotation.
+
+`_MAX_CATCH_UP_PASSES` limits its passes. Otherwise it would never end for a process that writes as fast as the copy.
+"""
 
 
 class LogRotationError(QuaestorError):
@@ -48,7 +54,9 @@ def read_file_size(path: Path) -> int:
 
 
 def rotate(path: Path, *, max_bytes: int, files: int) -> bool:
-    """Move the content of a file of at least `max_bytes` into `NAME.1`, the previous `NAME.1` to `NAME.2`, and so on.
+    """Rotate a log that has reached `max_bytes`, by copying it to `NAME.1` and truncating it.
+
+    The previous `NAME.1` becomes `NAME.2`, and so on.
 
     A live process has the file open for appending, so the file itself is only truncated. Output that comes during the
     copy is copied, too. Output is lost only between the read that finds the end of the file and the truncation, which
@@ -92,7 +100,10 @@ def rotate(path: Path, *, max_bytes: int, files: int) -> bool:
 
 
 def _move_content(path: Path, source: int, files: int, *, max_total_bytes: int) -> None:
-    """Copy the last `max_total_bytes` bytes of the file to `NAME.1`, with all output that comes until this returns."""
+    """Copy the last `max_total_bytes` bytes of a log to `NAME.1`, after renaming the older files.
+
+    All output that arrives until this returns is copied, too.
+    """
     unfinished = path.with_name(f"{path.name}.new")
     _empty_oldest_file(path, files)
     copy = os.open(unfinished, WRITE_FLAGS | os.O_CREAT | os.O_TRUNC, PRIVATE_MODE)
@@ -123,7 +134,10 @@ def copy_content(source: int, target: int, offset: int = 0) -> int:
 
 
 def copy_new_output(source: int, target: int, offset: int) -> None:
-    """Append the output that was written after an offset. Each pass copies up to the file's current end."""
+    """Append to a copy the output that was written to the source file after an offset.
+
+    Each pass copies up to the source's current end.
+    """
     end = offset + _MAX_CATCH_UP_BYTES
     for _ in range(_MAX_CATCH_UP_PASSES):
         count = os.sendfile(target, source, offset, end - offset)
@@ -143,7 +157,10 @@ def _delete_oldest_files(path: Path, files: int, *, max_total_bytes: int) -> Non
 
 
 def _empty_oldest_file(path: Path, oldest: int) -> None:
-    """Empty the oldest rotated file before the copy, which may need its space, and delete those beyond the limit."""
+    """Truncate the oldest rotated file, and delete the rotated files beyond the limit.
+
+    This comes before the copy, which may need the space.
+    """
     # It is replaced later. If it were deleted now, the new file would get its inode, and readers could not tell the two
     # apart.
     _call_if_file_exists(os.truncate, build_rotated_path(path, oldest), 0)

@@ -28,35 +28,47 @@ from quaestor_actors.util.atomic_file import write_atomically
 from quaestor_actors.util.bounded import UnresponsiveError
 
 MAX_CHECK_GAP_S = 10.0
-"""The longest normal gap between two checks of a log. After a longer one only the last line has a time."""
+"""The longest normal gap between two checks of a log's size, in seconds.
+
+After a longer gap, only the last line gets a time.
+"""
 _INDEX_ENTRY = struct.Struct("=dQ")
-"""The layout of an entry: a time in seconds since the boot, and the size of the log at that time."""
+"""The binary layout of an index entry: the seconds since boot, and the log's size at that time."""
 _HEADER = struct.Struct("=Qd16s")
-"""The inode of the log, the time of the boot in seconds since the epoch, and the beginning of the boot's id."""
+"""The binary layout of the index header: the log's inode, the boot time and a prefix of the boot id.
+
+The boot time is in seconds since the epoch.
+"""
 _MIN_ENTRY_LIMIT = 1024
 _LOG_BYTES_PER_ENTRY = 512
 _MAX_ENTRY_LIMIT = 16384
-"""The limits of an index's size: a thirtieth of its log, but at least 16 kB and at most 256 kB."""
+"""The maximum number of entries in the index of write times, however large its log is.
+
+An index may take a thirtieth of the size of its log, but at least 16 kB and at most 256 kB.
+"""
 _THINNING_SPREAD = 1024
 CLOCK_STEP_S = 0.5
 """The shift of the boot time, in seconds, above which the wall clock counts as having been set."""
 MIN_TIME_STEP_S = 1e-6
-"""The minimum time between two entries. Only the two entries of a pair have the same time."""
+"""The minimum seconds between the times of two index entries.
+
+Only a pair of entries that encloses lines of unknown time has the same time twice.
+"""
 
 
 def build_index_path(log: Path) -> Path:
-    """Return the path of the offset index of a log, or of a rotated log."""
+    """Return the path of the hidden file that indexes the write times of a log or a rotated log."""
     return log.with_name(f".{log.name}.times")
 
 
 @dataclass(frozen=True, slots=True)
 class IndexHeader:
-    """The header of an offset index: the log and the boot that its times refer to."""
+    """The header of an index of write times, which identifies the log and the boot."""
 
     inode: int
     """The inode of the log."""
     boot_time: float
-    """The time of the boot from which the times count, in seconds since the epoch."""
+    """The boot time to which the index's times are relative, in seconds since the epoch."""
     boot_id_prefix: bytes
 
     def to_bytes(self) -> bytes:
@@ -66,7 +78,9 @@ class IndexHeader:
 
 @dataclass(slots=True)
 class OffsetIndex:
-    """The sizes that a log had at certain times. Lines that end between two sizes have the later time.
+    """An index of the sizes that a log had at certain times, which tells when lines were written.
+
+    Lines that end between two sizes have the later time.
 
     A line that ends exactly at a size has that entry's time. The first entry has the size 0, and a time before all
     lines; minus infinity if it is not known when the log began. Two entries with the same time enclose lines that no
@@ -95,7 +109,10 @@ class OffsetIndex:
         )
 
     def _select_positions_to_keep(self, now: float, share: float) -> list[int]:
-        """Return the positions of the entries needed to keep each time's error within `share` of its age."""
+        """Return the positions of the index entries to keep when the index is thinned out.
+
+        They keep the error of each time within `share` of its age.
+        """
         times, last = self.times, len(self.times) - 1
         kept, following, is_pair = [last], times[last], False
         for place in range(last - 1, 0, -1):
@@ -136,7 +153,7 @@ def read_index_file(index_file: Path) -> tuple[IndexHeader, OffsetIndex] | None:
 
 
 def _read_last_entry(index_file: Path) -> tuple[IndexHeader, int, tuple[float, int]] | None:
-    """Return an index file's header, its number of entries and its last entry; None if it has none.
+    """Return an index file's header, number of entries and last entry, or None if it has no entries.
 
     A supervisor may adopt a thousand members at once, so it does not read all their entries.
     """
@@ -179,11 +196,17 @@ class WriteTimeRecorder:
         self._last_entry = (-inf, 0)
         """The time and the size in the last entry of the index."""
         self._initial_status = found or _stat_or_none(log)
-        """The log's status when this recorder was created; None if there was no log, or once it is recorded."""
+        """The log's `stat` result from when this recorder was created.
+
+        It is None if there was no log, and once it has been recorded.
+        """
         self._complete_until = inf
-        """The boot clock's time until which all writes were seen; infinite while each check sees them all."""
+        """The time until which all writes to the log were recorded, in seconds since the boot.
+
+        It is infinite while each check sees all writes.
+        """
         self.is_behind = False
-        """Whether the last call could not write the index."""
+        """Whether the last attempt to write the index file has failed."""
         if self._initial_status is not None and self._initial_status.st_size == 0:
             # This tells readers that no supervisor has missed the first lines.
             with suppress(UnresponsiveError):
@@ -201,7 +224,7 @@ class WriteTimeRecorder:
             self.is_behind, self._complete_until = False, inf
 
     def on_log_emptied(self, *, is_moved: bool = False) -> None:
-        """Give the index to the rotated file that now has the log's content, and start a new index.
+        """Start a new index after a rotation, and pass the old index to the rotated file.
 
         Args:
             is_moved: whether there certainly is such a file; otherwise its size and time tell.
@@ -301,7 +324,7 @@ class WriteTimeRecorder:
         write_atomically(self._path, self._header.to_bytes() + _INDEX_ENTRY.pack(*self._last_entry))
 
     def _has_previous_content(self, rotated: os.stat_result) -> bool:
-        """Return whether somebody has renamed the log, or has copied it before it was emptied."""
+        """Return whether a rotated file has the log's previous content, by a rename or a copy."""
         at, size = self._last_entry
         is_copy = rotated.st_size >= size and rotated.st_mtime >= at + self._header.boot_time - 1
         return is_copy or rotated.st_ino == self._header.inode

@@ -1,4 +1,4 @@
-"""The metrics of groups of services, for a page that must not wait for a peers daemon that hangs."""
+"""Fetches the metrics of groups from the peers daemon, without waiting for a daemon that hangs."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ QUERY_TIMEOUT_S = 0.5
 
 
 class GroupMetricsClient:
-    """Fetches group metrics from the daemon, one query at a time. If it hangs, only the first page waits."""
+    """Fetches the metrics of groups from the peers daemon, one query at a time.
+
+    If the daemon hangs, only the first request for the metrics page waits.
+    """
 
     def __init__(self, directory: str) -> None:
         """Remember the directory of the daemon."""
@@ -27,7 +30,7 @@ class GroupMetricsClient:
         self._query_deadline = 0.0
 
     async def fetch_metrics(self) -> str:
-        """Return the metrics of all groups; empty: the daemon has ended, or it hangs."""
+        """Return the metrics of all groups, or an empty string if the peers daemon has ended or hangs."""
         now = asyncio.get_running_loop().time()
         if self._query_task is None or self._query_task.done():
             self._query_task = asyncio.create_task(self._query_daemon())

@@ -36,7 +36,10 @@ class GroupServiceSubscription:
         self._tls = tls
         self._connection = connect(directory)
         self.fd = self._connection.fileno()
-        """The descriptor that is readable when there is a new list, or the connection has ended."""
+        """The socket's descriptor, which is readable when a new list of services arrives.
+
+        It is also readable when the connection has ended.
+        """
         try:
             self._connection.send({"services": {}})
         except OSError:
@@ -44,7 +47,9 @@ class GroupServiceSubscription:
             raise
 
     def read(self) -> tuple[GroupService, ...] | None:
-        """Return the newest list; None: it has not arrived completely. Call this when `fd` is readable.
+        """Return the newest list of services, or None if none has arrived completely.
+
+        Call this when `fd` is readable.
 
         Raises:
             ConnectionError: the daemon has ended.

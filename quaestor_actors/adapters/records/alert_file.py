@@ -1,4 +1,7 @@
-"""The file with the open incidents and the unsent messages of all receivers. It outlives the tree and the machine."""
+"""Stores the open incidents and the unsent notifications of all alert receivers in a file.
+
+The file outlives the supervision tree and a reboot.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.atomic_file import write_atomically
 
 ALERT_FILE_NAME = "alerts.json"
-"""The name of the file, which is in the cluster's log directory."""
+"""The name of the file with the alerts' state, in the cluster's log directory."""
 FORMAT_VERSION = 1
 
 
@@ -61,7 +64,9 @@ class SavedAlerts:
 
 
 def load_alerts(directory: Path) -> SavedAlerts:
-    """Return what was saved last; nothing if there is no file, or one of another version.
+    """Load the saved incidents and notifications, which are empty if there is no file.
+
+    A file of another version counts as missing.
 
     Raises:
         OperationError: the file is damaged, or another user's.

@@ -83,7 +83,10 @@ def _check_replaceable(path: Path, backup: Backup, *, is_forced: bool) -> None:
 
 @contextmanager
 def _open_backup(path: Path) -> Iterator[BinaryIO]:
-    """Open a file that begins like a backup. Another file may be endless, or have no lines."""
+    """Open a backup file for reading, after checking that it begins like a backup.
+
+    Another file may be endless, or have no lines.
+    """
     remote_disks.require_responsive_disk(path)
     try:
         if path.exists() and not path.is_file():

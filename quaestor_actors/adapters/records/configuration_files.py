@@ -11,7 +11,9 @@ from quaestor_actors.util.atomic_file import write_replacement
 
 
 def write_configuration_files(contents: Mapping[Path, bytes]) -> None:
-    """Replace files whose contents differ; a link stays, and the file behind it is replaced.
+    """Write configuration files, replacing only those whose contents differ.
+
+    A link stays, and the file behind it is replaced.
 
     Each file keeps its owner and mode. A new one gets those of the first file, which must exist.
 

@@ -11,7 +11,10 @@ COOKIE_BYTES = 32
 
 
 def is_torn(content: bytes) -> bool:
-    """Return whether a file was not written completely. After a power failure it may have its size, but only zeros."""
+    """Return whether the content of a cookie file was not written completely.
+
+    After a power failure the file may have its size, but only zeros.
+    """
     return len(content) < COOKIE_BYTES or not any(content)
 
 

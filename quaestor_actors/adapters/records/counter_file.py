@@ -23,24 +23,30 @@ log = logging.getLogger(__name__)
 
 
 class CounterFile:
-    """Counters by index, from 0. They begin at 0. Only one process may write them, with one thread at a time."""
+    """An array of metric counters in a memory-mapped file.
+
+    Indexes and values begin at 0. Only one process may write the counters, with one thread at a time.
+    """
 
     def __init__(self, path: Path | None) -> None:
-        """Continue with the counters in the file. Without a usable file, they exist in this process alone."""
+        """Map the counter file into memory, keeping the values that it has.
+
+        Without a usable file, the counters exist in this process alone.
+        """
         self._path = path
         self._inode: int | None = None
-        """The inode of the file in use; None: there is no usable file."""
+        """The inode of the mapped counter file, or None if there is no usable file."""
         self._has_failed = False
         self._next_check_at = time.monotonic() + _CHECK_INTERVAL_S
         self._pages = self._map_file(mmap.PAGESIZE)
 
     @property
     def is_backed_by_file(self) -> bool:
-        """Whether the counters are in their file."""
+        """Whether the counters are stored in their file, and not only in this process's memory."""
         return self._inode is not None
 
     def add(self, index: int, amount: float = 1.0) -> None:
-        """Add to a counter."""
+        """Add an amount to the counter at an index."""
         if time.monotonic() >= self._next_check_at:
             self.restore_file_if_removed()
         at = index * _DOUBLE.size
@@ -104,7 +110,10 @@ def _read_inode(path: Path) -> int | None:
 
 
 def read_counters(path: Path) -> tuple[float, ...]:
-    """Return the counters in a file, or none if it does not exist. Counters behind the last one are 0."""
+    """Return the counters in a file, or an empty tuple if it does not exist.
+
+    Counters beyond the last one are 0.
+    """
     try:
         content = path.read_bytes()
     except FileNotFoundError:

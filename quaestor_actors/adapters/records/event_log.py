@@ -1,4 +1,6 @@
-"""The latest events on disk. Each writer has a ring of two files of JSON lines, which outlives its process.
+"""Writes and reads the event logs, which keep the latest events on disk.
+
+Each writer has a ring of two files of JSON lines, which outlives its process.
 
 When the newer file is full it replaces the older one, so a ring holds between one and two times its size. Readers skip
 lines that are torn or no events.
@@ -28,9 +30,12 @@ from quaestor_actors.util import paths
 
 MAX_BYTES = 1_000_000
 _MAX_EVENT_BYTES = 16_384
-"""The bytes that are read to find a file's last event. If it is longer, the whole tail is read."""
+"""The number of bytes that are read from the end of a file to find its last event.
+
+If that event is longer, the whole tail is read.
+"""
 MAX_OUT_OF_ORDER_S = 10.0
-"""The seconds by which an event may be written after later events, or after its own time."""
+"""The maximum seconds by which an event may reach its log late or out of order."""
 
 
 if TYPE_CHECKING:
@@ -44,7 +49,7 @@ if TYPE_CHECKING:
 
 
 class EventLog:
-    """The event log of one writer: a ring of two files."""
+    """The event log of one writer, kept in two files that are rotated."""
 
     def __init__(self, path: Path, *, max_bytes: int = MAX_BYTES) -> None:
         """Store the path of the newer file; the older one is next to it. The first `append` opens them."""
@@ -53,7 +58,7 @@ class EventLog:
         self._max_bytes = max_bytes
 
     def append(self, events: Iterable[Event]) -> None:
-        """Add all events, or none of them.
+        """Append events to the log, either all of them or none.
 
         Raises:
             OSError: the events could not be written.
@@ -88,10 +93,13 @@ class EventLog:
 
 
 class EventFollower:
-    """Reads new lines of a ring. It misses none unless the ring drops a file twice between two reads."""
+    """Reads the new lines of one event log, across rotations of its two files.
+
+    It misses none unless a file is dropped twice between two reads.
+    """
 
     def __init__(self, path: Path) -> None:
-        """Begin with the oldest event."""
+        """Create a reader that starts at the oldest event of the log."""
         self._path = path
         self._inode: int | None = None
         self._offset = 0
@@ -134,12 +142,12 @@ class EventFollower:
 
 
 def build_older_path(path: Path) -> Path:
-    """Return the older file of a ring."""
+    """Return the path of the older of an event log's two files."""
     return path.with_name(f"{path.name}.1")
 
 
 def parse_event(line: bytes) -> Event | None:
-    """Return the event of a line, or None if the line has none."""
+    """Parse a line of an event log, or return None if it holds no valid event."""
     try:
         document: _EventLineJson = json.loads(line)
         if document.get("boot") == _read_short_boot_id():
@@ -164,10 +172,10 @@ def _compute_boot_time() -> float:
 
 
 class ClusterEvents:
-    """Follows all rings of a log directory, including those that appear later."""
+    """Reads the new events of all event logs in a directory, including logs that appear later."""
 
     def __init__(self, directory: Path) -> None:
-        """Begin with the oldest events."""
+        """Create a reader that starts at the oldest events in the directory."""
         self._directory = directory
         self._rings: dict[Path, EventFollower] = {}
 
@@ -205,7 +213,7 @@ def _select_last_events(events: list[Event], count: int | None) -> list[Event]:
 def _iter_newest_matches(
     lines: Sequence[bytes], selectors: Sequence[str], since: float, until: float | None
 ) -> Iterator[Event]:
-    """Yield the selected events of lines, the newest first."""
+    """Yield the events in log lines that match the selectors and the period, the newest first."""
     # As they are written in JSON. A line without any of these names need not be parsed.
     names = [json.dumps(selector.removesuffix("/*"))[1:-1].encode() for selector in selectors]
     for line in reversed(lines):
@@ -216,7 +224,7 @@ def _iter_newest_matches(
 
 
 def read_latest_events(directory: Path, *, max_bytes: int, since: float = 0.0) -> tuple[list[Event], float]:
-    """Return the newest events of all rings of a log directory, and the time from which on they are complete.
+    """Return the newest events of all event logs in a directory, and since when none is missing.
 
     Args:
         directory: the cluster's.
@@ -234,7 +242,10 @@ def read_latest_events(directory: Path, *, max_bytes: int, since: float = 0.0) -
 
 
 def _read_latest_from_ring(path: Path, max_bytes: int, since: float) -> tuple[list[Event], bool]:
-    """Return the newest events of a ring, the oldest first, and whether there may be more from this time on."""
+    """Return the newest events of one event log, and whether some since `since` may be missing.
+
+    The oldest event comes first.
+    """
     with suppress(FileNotFoundError):
         state = path.stat()
         last = parse_event(_read_last_line(path, state.st_ino, state.st_size))
@@ -284,7 +295,7 @@ def filter_events(
     until: float | None = None,
     count: int | None = None,
 ) -> list[Event]:
-    """Return the selected events.
+    """Return the events that match the selectors and the period, limited to the newest `count`.
 
     Args:
         events: the oldest first.
@@ -298,7 +309,7 @@ def filter_events(
 
 
 def _is_selected(event: Event, selectors: Sequence[str], since: float, until: float | None) -> bool:
-    """Return whether an event is of a period, and a selector matches it.
+    """Return whether an event lies in a period and matches one of the selectors.
 
     `Worker/2` matches a member; `Worker` and `Worker/*` match all events of an agent.
     """

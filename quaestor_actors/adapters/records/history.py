@@ -1,4 +1,6 @@
-"""The files of a cluster's history, one for each entry. The launcher writes them, and commands read them meanwhile.
+"""Stores the history of a cluster's configurations, with one file for each entry.
+
+The launcher writes the files, and commands read them meanwhile.
 
 Configurations may hold secrets, so only their user can read the files.
 """
@@ -36,7 +38,10 @@ _DAMAGED_FILE_ERRORS = (ValueError, KeyError, TypeError, AttributeError)
 if TYPE_CHECKING:
 
     class _EntryJson(TypedDict):
-        """The file of an entry. Earlier versions do not write the optional keys."""
+        """The JSON form of one entry in the configuration history.
+
+        Earlier versions do not write the optional keys.
+        """
 
         version: int
         number: int
@@ -54,7 +59,7 @@ if TYPE_CHECKING:
         steps: NotRequired[list[_StepJson] | None]
 
     class _ConfigurationJson(TypedDict):
-        """A configuration without its secrets."""
+        """The JSON form of a configuration in the history, without its secrets."""
 
         files: dict[str, str]
         folder: str
@@ -73,7 +78,10 @@ if TYPE_CHECKING:
         released: Sequence[str]
 
     class _UnwrittenEntriesJson(TypedDict):
-        """The file in the runtime directory with the entries that could not be written."""
+        """The JSON form of the history entries that could not be written to the history's directory.
+
+        It is stored in the runtime directory.
+        """
 
         entries: list[str]
         """The text of each entry's file."""
@@ -102,7 +110,7 @@ class HistoryStore:
         self._last_number = 0
         self._last_good_entry: HistoryEntry | None = None
         self.write_error = ""
-        """The reason why the last entry could not be written, for people; empty: everything is written."""
+        """The message that says why the last entry could not be written, or empty if all are written."""
         self._read_fallback_file()
 
     def _read_fallback_file(self) -> None:
@@ -131,7 +139,7 @@ class HistoryStore:
                     self._fallback_file.unlink()
 
     def read(self) -> ConfigurationHistory:
-        """Return all entries that can be read."""
+        """Return the configuration history, with all entries that can be read."""
         try:
             found, unreadable = self._read_files()
         except OSError as error:
@@ -178,7 +186,10 @@ class HistoryStore:
         set_aside: int | None = None,
         steps: tuple[ChangeStep, ...] = (),
     ) -> HistoryEntry:
-        """Add the next entry, on trial. If it cannot be written, `write_error` says why."""
+        """Add a configuration to the history as the next entry, with its trial still open.
+
+        If the entry cannot be written, `write_error` says why.
+        """
         try:
             # A file that cannot be read keeps its number, too.
             last, last_good = bounded.read_with_timeout(self._directory, self._read_last_number_and_good_entry)
@@ -204,13 +215,19 @@ class HistoryStore:
         return entry
 
     def record_canary(self, entry: HistoryEntry, canary: Canary | None) -> HistoryEntry:
-        """Record how many members get a configuration on trial. If that fails, `write_error` says why."""
+        """Record the canary of a history entry, which says how many members get its configuration.
+
+        The entry is then on trial. If writing fails, `write_error` says why.
+        """
         limited = replace(entry, canary=canary, result=ConfigurationOutcome.TRIAL, judged_at=None)
         self._write_entry(limited)
         return limited
 
     def record_result(self, entry: HistoryEntry, result: ConfigurationOutcome, reason: str = "") -> HistoryEntry:
-        """Record the result of an entry. If it cannot be written, `write_error` says why."""
+        """Record the outcome of a history entry's configuration, such as good or replaced.
+
+        If it cannot be written, `write_error` says why.
+        """
         judged = replace(entry, result=result, reason=reason, judged_at=time.time())
         self._last_good_entry = judged if result is ConfigurationOutcome.GOOD else self._last_good_entry
         self._write_entry(judged)
@@ -274,7 +291,10 @@ class HistoryStore:
             path.unlink(missing_ok=True)
 
     def _find_last_good_entry(self, files: Mapping[int, Path]) -> HistoryEntry | None:
-        """Return the last entry that was proven; read as few files as possible, because the launcher stays small."""
+        """Return the newest history entry whose configuration has passed its trial, or None.
+
+        It reads as few files as possible, because the launcher must stay small.
+        """
         for number in sorted(files, reverse=True):
             with suppress(OSError, *_DAMAGED_FILE_ERRORS):
                 entry = _read_entry(files[number])
@@ -283,7 +303,7 @@ class HistoryStore:
         return None
 
     def _list_files(self) -> dict[int, Path]:
-        """Return the files by their numbers.
+        """Return the paths of the history's files by entry number.
 
         Raises:
             OSError: the directory cannot be read.
@@ -295,7 +315,7 @@ class HistoryStore:
 
 
 def _close_superseded_trials(entries: list[HistoryEntry]) -> tuple[HistoryEntry, ...]:
-    """Return the entries with each open trial but the last as replaced: it ended with the next entry."""
+    """Return the history entries, with each open trial that a later entry has ended set to replaced."""
     return tuple(
         replace(each, result=ConfigurationOutcome.REPLACED, judged_at=following.at)
         if each.result in {ConfigurationOutcome.TRIAL, ConfigurationOutcome.CANARY}
@@ -346,7 +366,10 @@ def _read_entry(file: Path) -> HistoryEntry:
 
 
 def _parse_entry(document: _EntryJson) -> HistoryEntry:
-    """Return the entry of a document. Another version may have other fields; new ones have a default."""
+    """Build a history entry from its JSON form.
+
+    Another version may have other fields. New fields have a default.
+    """
     if document["version"] != FORMAT_VERSION:
         raise ValueError(f"version {document['version']}")
     configuration = document["configuration"]

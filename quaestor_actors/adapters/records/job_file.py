@@ -1,4 +1,7 @@
-"""The file with the record of a job. It lies in the log directory, because it must outlive a boot."""
+"""Stores the history of a job's runs in a file.
+
+The file is in the log directory, because it must outlive a boot.
+"""
 
 from __future__ import annotations
 
@@ -14,17 +17,20 @@ class JobFile:
     """The file `AGENT.runs`, which holds the record of a job's runs."""
 
     def __init__(self, log_directory: Path, agent: str, *, runtime: Path) -> None:
-        """Store the path, without opening it. The runtime directory keeps a record that cannot be written."""
+        """Store the path of the job's history file, without opening it.
+
+        The runtime directory keeps a history that cannot be written there.
+        """
         self.path = log_directory / f"{agent}.runs"
         self._fallback_file = runtime / self.path.name
 
     @property
     def is_behind(self) -> bool:
-        """Whether the last record is only in the runtime directory."""
+        """Whether the latest history could not be saved, and is only in the runtime directory."""
         return self._fallback_file.exists()
 
     def load(self) -> JobHistory:
-        """Return the record; an empty one if there is no file.
+        """Return the history of the job's runs, which is empty if there is no file.
 
         Raises:
             OSError: the file cannot be read.
@@ -37,7 +43,9 @@ class JobFile:
             return JobHistory()
 
     def save(self, record: JobHistory) -> None:
-        """Write the file. It does not wait for the disk, because the supervisors of all agents would wait, too.
+        """Write the history of the job's runs, without syncing it to the disk.
+
+        The supervisors of all agents would have to wait for a sync.
 
         Raises:
             OSError: the file could not be written.

@@ -1,4 +1,6 @@
-"""The secrets of the last configurations, to roll back a failed change, also after a new launch.
+"""Keeps the secrets of recent configurations, so that a failed change can be rolled back.
+
+That also works after a new launch.
 
 The history lies in the log directory, and has only their digest. The secrets themselves stay in the runtime directory,
 which ends with the machine's boot. Those that come from a file on a disk have a copy in a persistent directory, which
@@ -43,15 +45,17 @@ if TYPE_CHECKING:
         """The file with the secrets of one configuration. A missing or damaged file has no keys."""
 
         secrets: dict[str, str]
-        """The content of `Configuration.secrets`, as text."""
+        """The configuration's secrets by name, as text (see `Configuration.secrets`)."""
         values: list[str]
-        """The values that are masked."""
+        """The secret values that are masked in output."""
 
 
 def save_secrets(
     configuration: Configuration, values: Iterable[str], directory: Path, *, digests_to_keep: Container[str]
 ) -> SecretFiles:
-    """Save a configuration's secrets, delete the others except some digests, and return the files left.
+    """Save a configuration's secrets, and return the secret files that remain.
+
+    The secrets of other configurations are deleted, unless they are in `digests_to_keep`.
 
     Args:
         configuration: with its secrets.
@@ -76,7 +80,7 @@ def save_secrets(
 
 
 def write_missing_files(files: SecretFiles) -> None:
-    """Write the files again that were removed, once the runtime directory is there.
+    """Rewrite the secret files that were removed, if the runtime directory exists.
 
     Raises:
         OSError: they cannot be written.
@@ -89,7 +93,7 @@ def write_missing_files(files: SecretFiles) -> None:
 
 
 def find_persistent_directory(environ: Mapping[str, str], logs: Path) -> Path | None:
-    """Return the directory that keeps secrets across reboots; None: this user has no place for it.
+    """Return the directory that keeps secrets across reboots, or None if this user has no place for it.
 
     Args:
         environ: the launcher's environment.
@@ -109,7 +113,9 @@ def find_persistent_directory(environ: Mapping[str, str], logs: Path) -> Path | 
 
 
 def copy_to_disk(files: SecretFiles, persistent_directory: Path) -> None:
-    """Copy the saved secrets that come from a disk to the persistent directory, and remove all others there.
+    """Copy the saved secrets to the directory that survives reboots, if they came from a disk.
+
+    All other secrets in that directory are removed.
 
     Raises:
         OSError: they cannot be written.
@@ -139,7 +145,10 @@ def copy_from_disk(persistent_directory: Path, directory: Path) -> None:
 
 
 def _select_secrets_from_disk(text: str) -> str:
-    """Return the text of a kept file with only the secrets that are on a disk anyway; empty: there are none."""
+    """Reduce a saved secrets file's JSON to the secrets that are stored on a disk anyway.
+
+    Return an empty string if there are none.
+    """
     document = _parse_document(text)
     secrets = document.get("secrets", {})
     on_disk = {name: content for name, content in secrets.items() if _is_on_disk(name, content)}
@@ -151,7 +160,10 @@ def _select_secrets_from_disk(text: str) -> str:
 
 
 def _is_on_disk(name: str, content: str) -> bool:
-    """Return whether a secret is the content of a file on a disk now; a variable's name is no absolute path."""
+    """Return whether a secret is currently the content of a file on a disk.
+
+    A secret from a variable is not, because its name is no absolute path.
+    """
     try:
         return (
             name.startswith("/")
@@ -184,7 +196,9 @@ def _write_persistent_files(persistent_directory: Path, texts: Mapping[str, str]
 def restore_secrets(
     configuration: Configuration, directory: Path, persistent_directory: Path | None = None
 ) -> Configuration:
-    """Return a configuration of the history with its secrets. Where they are gone, the loader reads the current ones.
+    """Return a configuration from the history with its saved secrets filled in.
+
+    Where they are gone, the loader reads the current ones.
 
     Args:
         configuration: without its secrets.
@@ -208,7 +222,7 @@ def restore_secrets(
 
 
 def read_secret_values(directory: Path) -> frozenset[str]:
-    """Return the secret values of all `envFile`s that are kept, to mask them."""
+    """Return the secret values from all saved `envFile`s, so that they can be masked in output."""
     with suppress(FileNotFoundError), os.scandir(directory / SECRETS_DIRECTORY_NAME) as entries:
         files = frozenset((each.path, each.inode()) for each in entries if each.name.endswith(".json"))
         if values := _read_values(files):
@@ -218,7 +232,10 @@ def read_secret_values(directory: Path) -> frozenset[str]:
 
 @lru_cache(maxsize=4)
 def _read_values(files: frozenset[tuple[str, int]]) -> frozenset[str]:
-    """Return the values in some files, each of which is a path and an inode. A file is replaced, never changed."""
+    """Return the values to mask from saved secrets files, each given as a path and an inode.
+
+    A file is replaced, never changed.
+    """
     return frozenset(value for path, _ in files for value in _read_document(Path(path)).get("values", ()))
 
 

@@ -17,11 +17,11 @@ from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.directory_names import build_stable_path
 
 STANDALONE_BALANCER_NAME = re.compile(r"loadbalancer-[0-9]+")
-"""The names of clusters that `quaestor load-balancer` runs."""
+"""The pattern of the cluster names that `quaestor load-balancer` uses."""
 
 
 def select_default_clusters(names: list[str]) -> list[str]:
-    """Return the clusters that a command without a name may mean.
+    """Return the clusters that a command may refer to when the user has named none.
 
     If there is exactly one other cluster, a balancer that runs alone is never meant.
     """
@@ -36,7 +36,7 @@ class LaunchedCluster:
     launcher_pid: int
     """The launcher's pid."""
     directory: Path
-    """The directory of the configuration, by the name that the launcher uses."""
+    """The directory of the cluster's configuration, with the path spelled as the launcher uses it."""
 
 
 def find_launched_cluster(environ: Mapping[str, str], file: Path, name: str | None) -> LaunchedCluster | None:

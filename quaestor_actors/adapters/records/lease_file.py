@@ -1,4 +1,4 @@
-"""The file with the registry's lease. After a crash, the next registry actor continues with it.
+"""Stores the registry's etcd lease in a file, so that a restarted registry actor can reuse it.
 
 It also keeps the incarnations that followers know. So a crash changes nothing in the store, nor for balancers.
 """
@@ -26,11 +26,11 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SavedLease:
-    """A lease, and the incarnations of locations that other clusters have registered."""
+    """The registry's saved etcd lease, with the incarnations of other clusters' locations."""
 
     lease: int
     ttl_s: float
-    """The time for which the lease was granted."""
+    """The lease's time to live, in seconds."""
     kept_incarnations: Mapping[str, tuple[int, int]] = field(default_factory=dict)
     """The incarnations of other clusters' locations; see `core.registry.registrar_state.RegistrarState`."""
 
@@ -53,7 +53,7 @@ class LeaseFile:
             return None
 
     def save(self, saved_lease: SavedLease) -> None:
-        """Write a lease to the file.
+        """Write the registry's lease to its file.
 
         Raises:
             OSError: the file could not be written.
@@ -66,9 +66,9 @@ class LeaseFile:
         write_atomically(self._path, json.dumps(document))
 
     def exists(self) -> bool:
-        """Return whether the file still exists."""
+        """Return whether the lease file still exists."""
         return self._path.exists()
 
     def remove(self) -> None:
-        """Remove the file, if it exists."""
+        """Remove the lease file, if it exists."""
         self._path.unlink(missing_ok=True)

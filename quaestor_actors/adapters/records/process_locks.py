@@ -19,7 +19,7 @@ from quaestor_actors.util import system_calls
 
 _PROC_LOCKS = Path("/proc/locks")
 _DELETED_LOCK_SUFFIX = "/launcher.lock (deleted)"
-"""The end of the link to the lock file of a launcher whose directory was removed.
+"""The suffix that /proc shows for a launcher's lock file after its directory was removed.
 
 Launchers of version 0.1.0 hold no process lock.
 """
@@ -34,7 +34,7 @@ class ProcessRole(StrEnum):
 
 
 class ProcessLock:
-    """The lock that announces this process's role and runtime directory."""
+    """A lock in memory through which others can find this process by its role and runtime directory."""
 
     def __init__(self, role: ProcessRole, directory: Path) -> None:
         """Create and hold the lock.
@@ -63,7 +63,7 @@ def _create_memory_file(name: str) -> int | None:
 
 
 def find_lock_holders(role: ProcessRole) -> dict[Path, ProcessId]:
-    """Return the other processes of this user with a role, by the runtime directory of their cluster."""
+    """Return this user's other processes that hold a process lock for a role, by runtime directory."""
     wanted = f"/memfd:quaestor-{role} "
     found = {}
     locks = _read_locked_inodes()
@@ -76,12 +76,15 @@ def find_lock_holders(role: ProcessRole) -> dict[Path, ProcessId]:
 
 
 def find_lock_holder(role: ProcessRole, directory: Path) -> ProcessId | None:
-    """Return the other process with a role in the cluster of a runtime directory, or None."""
+    """Return the other process that holds a role's process lock for a runtime directory, or None."""
     return find_lock_holders(role).get(directory.absolute())
 
 
 def find_launchers_without_lock(base: Path) -> dict[Path, int]:
-    """Return the pids of launchers without a process lock, by their removed directory below `base`."""
+    """Return the pids of old launchers that hold no process lock, by their removed runtime directory.
+
+    Only directories below `base` count.
+    """
     with_lock = {each.pid for each in find_lock_holders(ProcessRole.LAUNCHER).values()}
     found = {}
     for pid, _, target in _iter_open_files(_read_locked_inodes()):
@@ -141,7 +144,10 @@ def _read_locked_inodes() -> Mapping[int, set[int]]:
 
 
 def _is_same_directory(pid: int, directory: Path) -> bool:
-    """Return whether a path leads another process to the same directory; in a container it may not."""
+    """Return whether a path means the same directory to another process as to this one.
+
+    In a container it may not.
+    """
     for each in (directory, *directory.parents):
         here, there = _read_device_and_inode(each), _read_device_and_inode(Path(f"/proc/{pid}/root{each}"))
         if here or there:

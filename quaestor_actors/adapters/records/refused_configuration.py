@@ -1,4 +1,4 @@
-"""The launcher's record that its cluster's changed configuration is unusable, for `quaestor status`."""
+"""Reads why the launcher has refused a changed configuration, for `quaestor status`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,9 @@ REFUSAL_FILE_NAME = "refused.txt"
 
 
 def read_refusal(directory: Path) -> tuple[str, ...]:
-    """Return what is wrong with the configuration, line by line; empty if it is in force.
+    """Return the lines that say why the launcher has refused the changed configuration.
+
+    The result is empty if the configuration is in force.
 
     Args:
         directory: the cluster's runtime directory. An earlier version has left no record.

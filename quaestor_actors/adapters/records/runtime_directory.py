@@ -39,7 +39,7 @@ LOGS_ERROR_NAME = "logs.error"
 A command might hang for ever if it tried that itself.
 """
 COOKIE_COPY_NAME = "groups.cookie"
-"""The name of the copy of the cookie that several hosts share.
+"""The name of the runtime directory's copy of the cookie that several hosts share.
 
 The launcher may have got the cookie from its environment, or the original file may hang.
 """
@@ -47,33 +47,42 @@ The launcher may have got the cookie from its environment, or the original file 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SystemRecord:
-    """The address of a running cluster's actor system, and its origin."""
+    """The record that tells commands how to reach a running cluster, and how it was started."""
 
     admin_port: int
     root_address: str
-    """`host:port` of the root actor."""
+    """The address of the root actor, as `host:port`."""
     configuration: str | None = None
-    """The main configuration file; None: the cluster was started from Python, without one."""
+    """The path of the main configuration file, or None if the cluster was started from Python."""
     address: str = _DEFAULT_ADDRESS
-    """The address on which it listens. Its clients have to listen on the same one."""
+    """The address on which the actor system listens.
+
+    Its clients have to listen on the same one.
+    """
     cookie_file: str | None = None
-    """The path of the cookie; None: it is in the cluster's runtime directory."""
+    """The path of the cookie, or None if it is in the cluster's runtime directory."""
     host: str = ""
-    """The name of this host among several; empty: there is only one."""
+    """The name of this host in a cluster of several hosts, or empty if there is only one."""
     configured_as: str = ""
-    """The name of this host in the configuration, even if that has only one; empty: it has none."""
+    """The name of this host in the configuration, or empty if it has none.
+
+    It is set even if the configuration has only one host.
+    """
     logs: str | None = None
-    """Its log directory; None: an earlier version wrote this record."""
+    """The cluster's log directory, or None if an earlier version wrote this record."""
     boot: str | None = field(default_factory=read_boot_id)
-    """The id of the boot in which the actor system runs; None: an earlier version wrote this record."""
+    """The id of the boot in which the actor system runs, or None in a record of an earlier version."""
     code: Installation | None = None
-    """The installation of quaestor that the actor system runs; None: unknown."""
+    """The installation of quaestor that the actor system runs, or None if it is unknown."""
 
 
 if TYPE_CHECKING:
 
     class _SystemJson(TypedDict, total=False):
-        """A `SystemRecord` in its file. Other versions write fewer or more keys."""
+        """The JSON form of a `SystemRecord`.
+
+        Other versions write fewer or more keys.
+        """
 
         admin_port: Required[int]
         root_address: Required[str]
@@ -108,7 +117,7 @@ def _build_temp_base_directory() -> Path:
 
 
 def list_other_base_directories(environ: Mapping[str, str]) -> tuple[Path, ...]:
-    """Return other default directories in which clusters of this user may be.
+    """Return the other default places in which this user's runtime directories may be.
 
     A login session has XDG_RUNTIME_DIR; `su`, `sudo` and cron have not. Both must find the same clusters.
     """
@@ -132,7 +141,10 @@ def find_default_log_directory(environ: Mapping[str, str], cluster: str) -> Path
 
 
 def find_home_directory(environ: Mapping[str, str]) -> Path | None:
-    """Return the home of this user; None: there is none, as for a uid without a name in a container."""
+    """Return this user's home directory, or None if there is none.
+
+    A uid without a name in a container has none.
+    """
     if (home := environ.get("HOME", "")) not in {"", "/"}:
         return Path(home)
     try:
@@ -177,7 +189,7 @@ def make_private_directory(directory: Path, *, variables: str = "QUAESTOR_RUNTIM
 
 
 def _explain_why_not_private(directory: Path, found: os.stat_result, variables: str) -> str:
-    """Return why a directory is not private, with the remedy; empty if it is."""
+    """Return why a directory is not private, with the remedy, or an empty string if it is private."""
     elsewhere = f"name another one in {variables}"
     if stat.S_ISLNK(found.st_mode):
         return f"it is a link; put the directory itself there, or {elsewhere}"
@@ -199,7 +211,7 @@ class LauncherLock:
     """The lock of a cluster's launcher. It ends with the process that took it."""
 
     def __init__(self, directory: Path, cluster: str) -> None:
-        """Take the lock.
+        """Acquire the launcher lock of a cluster.
 
         Raises:
             ConflictError: another launcher runs the cluster; the message names its pid.
@@ -251,7 +263,7 @@ class LauncherLock:
         return not os.path.samestat(named, os.fstat(self._file.fileno()))
 
     def renew(self) -> None:
-        """Lock the file that is at the path now, and then release the previous one.
+        """Lock the lock file anew after it was removed or replaced, and then release the old file.
 
         Raises:
             ConflictError: another launcher has locked it.
@@ -267,7 +279,7 @@ class LauncherLock:
 
 
 def find_launcher_pid(directory: Path) -> int | None:
-    """Return the pid of the other process that is the launcher in a cluster's directory, or None."""
+    """Return the pid of a cluster's launcher, or None if no other process is its launcher."""
     try:
         with (directory / LOCK_FILE_NAME).open("r+", encoding="utf-8") as file:
             # struct flock of fcntl(2); F_GETLK returns the owner of the lock, without taking it.
@@ -286,7 +298,10 @@ def _find_launcher_by_process_lock(directory: Path) -> int | None:
 
 
 def read_admin_process(directory: Path) -> ProcessId | None:
-    """Return the recorded process of a cluster's actor system, dead or alive; None: there is no record."""
+    """Return the recorded process of a cluster's actor system, or None if there is no record.
+
+    The process may have ended.
+    """
     try:
         pid, ticks = (directory / ADMIN_PID_NAME).read_text(encoding="ascii").split()
         return ProcessId(pid=int(pid), start_ticks=int(ticks))
@@ -295,7 +310,7 @@ def read_admin_process(directory: Path) -> ProcessId | None:
 
 
 def serialize_admin_process(process: ProcessId) -> bytes:
-    """Return the content of the file `ADMIN_PID_NAME` for an actor system's process."""
+    """Return the content of the actor system's pid file, which has its pid and start time."""
     return f"{process.pid} {process.start_ticks}".encode()
 
 
@@ -323,7 +338,7 @@ def is_running(directory: Path) -> bool:
 
 
 def serialize_system_record(record: SystemRecord) -> bytes:
-    """Return the content of the file `SYSTEM_FILE_NAME` for a record."""
+    """Return the JSON content of the file that tells commands how to reach the actor system."""
     document: _SystemJson = {
         "admin_port": record.admin_port,
         "root_address": record.root_address,

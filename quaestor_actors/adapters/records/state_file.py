@@ -32,15 +32,21 @@ from quaestor_actors.util.atomic_file import write_atomically
 FORMAT_VERSION = 3
 
 MAX_OUTDATED_LINES = 200
-"""The number of outdated lines, beyond one for each member, above which the file is rewritten."""
+"""The number of outdated lines that the state file may gather before it is rewritten.
+
+They are counted beyond one outdated line for each member.
+"""
 
 _DEFAULT_MEMBER = SupervisedMember(member_id="")
-"""The values for the keys that a member's line does not have."""
+"""A member with the default values for the keys that are missing in its saved line."""
 
 if TYPE_CHECKING:
 
     class _LineJson(TypedDict, total=False):
-        """A line. The first has `version` and `boot`; each other one has `member`, `gone` or `group`."""
+        """The JSON form of one line in an agent's state file.
+
+        The first line has `version` and `boot`. Each other line has `member`, `gone` or `group`.
+        """
 
         version: int
         boot: str
@@ -51,7 +57,10 @@ if TYPE_CHECKING:
         group: _AgentJson
 
     class _MemberJson(TypedDict):
-        """The keys of a member that version 0.1.0 knows. After a downgrade, it would drop a member with others."""
+        """The JSON form of a member, limited to the keys that version 0.1.0 knows.
+
+        After a downgrade, that version would drop a member with other keys.
+        """
 
         member_id: str
         state: str
@@ -83,7 +92,10 @@ if TYPE_CHECKING:
         idle_watched: bool
 
     class _NewerMemberJson(TypedDict, total=False):
-        """The keys and values of a member that version 0.1.0 does not know. They override those of `_MemberJson`."""
+        """The JSON keys and values of a member that were added after version 0.1.0.
+
+        They override those of `_MemberJson`.
+        """
 
         busy_since: float
         failed_at: float
@@ -92,7 +104,7 @@ if TYPE_CHECKING:
         health: str | None
 
     class _MergedMemberJson(_MemberJson, total=False):
-        """A member with its newer keys."""
+        """The JSON form of a member, merged with the keys that were added after version 0.1.0."""
 
         busy_since: float
         failed_at: float
@@ -104,7 +116,10 @@ if TYPE_CHECKING:
         start_ticks: int
 
     class _AgentJson(TypedDict):
-        """The state of an agent without its members. Earlier versions do not write the optional keys."""
+        """The JSON form of an agent's state, without its members.
+
+        Earlier versions do not write the optional keys.
+        """
 
         phase: str
         reason: str
@@ -139,19 +154,24 @@ if TYPE_CHECKING:
 
 
 class StateFile:
-    """The journal of one agent."""
+    """The file that stores the state of one agent and its members, as a journal of changes."""
 
     def __init__(self, path: Path) -> None:
         """Store the file's path, without opening it."""
         self.path = path
         self._saved_group: AgentState | None = None
-        """The group in the file; None: unknown, so the next save replaces the file."""
+        """The agent state that the file holds, or None if it is unknown.
+
+        If it is unknown, the next save replaces the file.
+        """
         self._line_count = 0
         self._saved_inode_and_size: tuple[int, int] | None = None
-        """Inode and size of the file after the last save; None: unknown."""
+        """The inode and size of the file after the last save, or None if they are unknown."""
 
     def save(self, group: AgentState) -> None:
-        """Write the changes since the last save, or the whole group if the file was removed or changed by others.
+        """Save an agent's state by appending the changes since the last save.
+
+        The whole state is written if the file was removed or changed by others.
 
         Raises:
             OSError: the write has failed; the next save writes a whole new file.
@@ -183,7 +203,10 @@ class StateFile:
         self._saved_inode_and_size = _read_inode_and_size(self.path)
 
     def load(self) -> AgentState:
-        """Return the group in the file, without its configuration. It is empty if the file is missing or useless."""
+        """Load the agent's state from the file, or return an empty state if the file is missing or unusable.
+
+        The state does not include the agent's configuration.
+        """
         try:
             lines = self.path.read_text(encoding="utf-8", errors="replace").splitlines()
         except FileNotFoundError:
@@ -381,7 +404,10 @@ def _parse_rollout(document: _RolloutJson) -> Rollout:
 
 
 def _parse_trial(document: _TrialJson) -> Trial:
-    """Return a trial without its specifications: these come with the configuration."""
+    """Build a trial from its JSON form.
+
+    Its specifications are not stored, because they come with the configuration.
+    """
     return Trial(
         change_number=int(document["number"]),
         switched_at=_parse_time_mapping(document["taken"]),

@@ -1,4 +1,6 @@
-"""Gives the peers daemon of an agent's `user` its etcd settings: it cannot enter the runtime directory.
+"""Passes a cluster's etcd settings to a peers daemon that runs as another user.
+
+That daemon belongs to an agent's `user`, and cannot enter the runtime directory.
 
 It asks the launcher at an abstract Unix socket, and gets files for a directory of its own: `stores.json`, the files
 that this names, and a certificate for messages between hosts. It never gets the cookie.
@@ -30,12 +32,15 @@ if TYPE_CHECKING:
 
 
 def derive_socket_address(directory: Path) -> str:
-    """Return the address at which the launcher of a runtime directory listens."""
+    """Return the abstract socket address at which a cluster's launcher hands out its etcd settings."""
     return f"\0quaestor-etcd-{_hash_directory_path(directory)}"
 
 
 def build_copy_directory_path(directory: Path) -> Path:
-    """Return where the peers daemon keeps the files of a cluster, below its working directory."""
+    """Return the directory in which the peers daemon keeps its copy of a cluster's etcd settings.
+
+    It is below the daemon's working directory.
+    """
     return Path(f"cluster-{_hash_directory_path(directory)}").absolute()
 
 
@@ -44,7 +49,9 @@ def _hash_directory_path(directory: Path) -> str:
 
 
 def send_files(connection: socket.socket, files: Mapping[str, bytes], *, refusal: str = "") -> None:
-    """Send files by name, or why there are none. They travel in a file in memory, so that the sender never waits.
+    """Send the files with etcd's settings to a peers daemon, or the reason for refusing them.
+
+    They travel in a file in memory, so that the sender never waits.
 
     Raises:
         OSError: the other side has gone.
@@ -58,7 +65,9 @@ def send_files(connection: socket.socket, files: Mapping[str, bytes], *, refusal
 
 
 def update_copied_files(directory: Path) -> None:
-    """Ask the launcher of a runtime directory for its files, and write those that have changed.
+    """Fetch the files with etcd's settings from a cluster's launcher, and update the local copies.
+
+    Only the files that have changed are written.
 
     Raises:
         OperationError: it does not answer or refuses, or the files cannot be written.
@@ -98,5 +107,5 @@ def _request_files(directory: Path) -> bytes:
 
 
 def read_peer_uid(connection: socket.socket) -> int:
-    """Return the user of the process at the other end; see SO_PEERCRED in unix(7)."""
+    """Return the uid of the process at the other end of a Unix socket (SO_PEERCRED in unix(7))."""
     return memoryview(connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)).cast("I")[1]

@@ -1,4 +1,7 @@
-"""The files of a running cluster for the peers daemon of this user: its etcd, without a password, and its cookie."""
+"""Writes and reads `stores.json`, which tells the peers daemon how to reach a cluster's etcd.
+
+The daemon of this user gets the settings without a password, and gets the cookie from another file.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,10 @@ from quaestor_actors.core.spec import ClusterSpec, StoreSpec
 
 STORES_FILE_NAME = "stores.json"
 IDENTITY_NAME = "groups.identity"
-"""The name of the file with a certificate and key, which replace the cookie in another user's copy."""
+"""The name of the file with the certificate and key that another user's daemon gets.
+
+They replace the cookie in that user's copy of the files.
+"""
 
 
 if TYPE_CHECKING:
@@ -35,7 +41,7 @@ if TYPE_CHECKING:
         endpoints: Sequence[tuple[str, int]]
         use_tls: bool
         tls: dict[str, str | None]
-        """The paths, by the fields of `ClientTls`."""
+        """The paths of the TLS files, keyed by the field names of `ClientTls`."""
         user: str | None
         password_file: str | None
         lease_ttl_s: float
@@ -47,7 +53,7 @@ class ClusterHost(NamedTuple):
     name: str
     address: str
     cookie_file: str
-    """The path of the cookie, or of the identity that takes its place."""
+    """The path of the cookie, or of the file with a certificate and key that replaces it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,18 +61,21 @@ class ClusterStores:
     """A cluster's etcd servers, with what the peers daemon must know about its hosts and services."""
 
     stores: tuple[StoreSpec, ...]
-    """Empty: the cluster has no etcd."""
+    """The connection settings of the cluster's etcds, or an empty tuple if it has none."""
     has_other_hosts: bool
     keeps_etcd: bool = False
-    """Whether the cluster has started its etcd itself, so that it loses no data."""
+    """Whether the cluster has started its etcd itself, in which case that etcd loses no data."""
     services: Mapping[str, frozenset[str]] = field(default_factory=dict)
     """The services that each agent registers for its members."""
     host: ClusterHost | None = None
-    """This host; None: it is the only one, or an earlier version has written the file."""
+    """The name, address and cookie file of this host, or None if it is the cluster's only host.
+
+    It is also None if an earlier version has written the file.
+    """
 
 
 def serialize_stores(spec: ClusterSpec, environ: Mapping[str, str]) -> bytes:
-    """Return the content of `stores.json` for a cluster.
+    """Return the content of `stores.json`, which tells the peers daemon about a cluster's etcd.
 
     Args:
         spec: the cluster.
@@ -97,7 +106,9 @@ def _serialize_store(store: StoreSpec, *, default_user: str | None) -> _StoreJso
 
 
 def read_stores(directory: Path, *, cookie_name: str = COOKIE_COPY_NAME) -> ClusterStores | None:
-    """Return the content of a cluster's `stores.json`; None if it is missing or of another version.
+    """Read a cluster's etcd settings from `stores.json`, or return None if that is missing.
+
+    A file of another version counts as missing.
 
     Args:
         directory: the runtime directory, or a copy of its files. Relative paths begin there.

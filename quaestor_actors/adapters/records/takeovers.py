@@ -22,7 +22,9 @@ if TYPE_CHECKING:
 
 
 def may_adopt_lease(path: Path, *, now: float, ttl_s: float) -> bool:
-    """Count a start that found a previous process's lease, and return whether it may keep that lease.
+    """Return whether a restarted process may keep its predecessor's etcd lease, and count the restart.
+
+    It may not if the restarts form a crash loop.
 
     Args:
         path: the file with the count.

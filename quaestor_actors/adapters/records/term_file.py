@@ -1,4 +1,4 @@
-"""The file with the host's term: how long the host may run floating members, and which ones.
+"""Stores in a file which floating members this host may run, and until when its lease allows it.
 
 Three processes read it: the next coordinator after a crash, an agent's supervisor before it starts a floating member,
 and the fencing watchdog.
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
         margin_s: float
         agents: list[str]
         granted: list[tuple[str, int, int]]
-        """The agent, the number and the fencing token of each member."""
+        """The floating members that this host may run, each as its agent, number and fencing token."""
 
     class _TermJson(TypedDict):
         lease: int
@@ -41,11 +41,11 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SavedTerm:
-    """A host's term, and the members that it entitles the host to run."""
+    """The saved term of a host's lease, with the floating members that the host may run during it."""
 
     term: LeaseTerm | None
     margin_s: float
-    """How long before the end of the term floating members are killed."""
+    """The seconds before the end of the lease's term at which floating members are killed."""
     agents: frozenset[str] = frozenset()
     """The floating agents, including previous ones whose members may still run."""
     tokens_by_slot: Mapping[Slot, int] = field(default_factory=dict)
@@ -58,14 +58,17 @@ class SavedTerm:
 
 
 class TermFile:
-    """The file that holds the host's term. A damaged file, or one of an earlier boot, counts as missing."""
+    """The file that says which floating members this host may run, and until when.
+
+    A damaged file, or one of an earlier boot, counts as missing.
+    """
 
     def __init__(self, directory: Path) -> None:
         """Store the file's path, without opening it."""
         self._path = directory / TERM_FILE_NAME
 
     def load(self) -> SavedTerm | None:
-        """Return the last term that was saved, or None."""
+        """Return the saved term of the host's lease, or None if there is no usable file."""
         try:
             document: _TermFileJson = json.loads(self._path.read_text(encoding="utf-8"))
             if (document["version"], document["boot"]) != (FORMAT_VERSION, read_boot_id()):
@@ -83,7 +86,7 @@ class TermFile:
             return None
 
     def save(self, saved_term: SavedTerm) -> None:
-        """Write a term to the file.
+        """Write the term of the host's lease, with its floating members, to the file.
 
         Raises:
             OSError: the file could not be written.

@@ -1,4 +1,4 @@
-"""The last hour of CPU time, memory and load of a host's members.
+"""Stores the last hour of samples of the CPU use, memory and load of a host's members.
 
 Each step of the hour has a file, which the same step of the next hour replaces. So the directory never grows, and the
 hour outlives every restart. A file has the time in its first line, and a line of JSON for each member.
@@ -14,9 +14,12 @@ from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.atomic_file import write_atomically
 
 USAGE_DIRECTORY_NAME = "usage"
-"""The name of the samples' directory, which is in the cluster's log directory."""
+"""The name of the directory with the usage samples, in the cluster's log directory."""
 SAMPLE_INTERVAL_S = 60.0
-"""The seconds between two samples. Each reads all processes, and an idle API must use almost no CPU."""
+"""The seconds between two samples of the members' CPU use, memory and load.
+
+Each sample reads all processes, and an idle API must use almost no CPU.
+"""
 RETENTION_S = 3600.0
 
 Sample = tuple[float | None, int | None, float | None]
@@ -24,7 +27,7 @@ Sample = tuple[float | None, int | None, float | None]
 
 
 def write_samples(logs: Path, at: float, samples: Mapping[str, Sample]) -> None:
-    """Write the samples of all members for one step of the hour.
+    """Write one usage sample of every member, replacing the file from an hour earlier.
 
     Args:
         logs: the cluster's log directory.
@@ -70,7 +73,10 @@ def _read_member_samples(directory: Path, line_prefix: bytes) -> list[tuple[floa
 
 
 def _read_sample(path: Path, line_prefix: bytes) -> tuple[float, Sample] | None:
-    """Return a file's time and the sample in its line with a prefix; None if that is missing or damaged."""
+    """Return the time and one member's usage from a sample file, or None if it is missing or damaged.
+
+    The member's line begins with `line_prefix`.
+    """
     try:
         content = paths.read_regular(path)
         start = content.index(line_prefix) + 1

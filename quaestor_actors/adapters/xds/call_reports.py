@@ -28,7 +28,10 @@ DELAY_AFTER_REPORT_S = 0.25
 """The delay after each report, so that a client that ignores the interval cannot occupy the loop."""
 
 MAX_ENTRIES = 10_000
-"""The maximum number of services, and of localities in total, that are read of one report."""
+"""The maximum number of services, and of localities, that are read from one client report.
+
+The limit of the localities is for all services together.
+"""
 
 OnCalls = Callable[[ClientReport], None]
 
@@ -36,7 +39,10 @@ _LRS_SERVICE_NAME = "envoy.service.load_stats.v3.LoadReportingService"
 
 
 class CallReportService:
-    """The LRS service, which reads the clients' streams of call reports on the event loop."""
+    """The load reporting service (LRS), which receives the counts of calls from xDS clients.
+
+    It reads their streams on the event loop.
+    """
 
     def __init__(self, services: Mapping[str, XdsService], on_calls: OnCalls) -> None:
         """Store the live mapping of services by xDS name, and the callback that gets all reports."""
@@ -92,7 +98,7 @@ class CallReportService:
 
 
 async def _read_report(context: grpc.aio.ServicerContext[Any, Any]) -> lrs_pb2.LoadStatsRequest | None:
-    """Return the next report; None: the client has ended the stream."""
+    """Return a client's next load report, or None if the client has ended the stream."""
     raw = await context.read()
     try:
         return None if raw is grpc.aio.EOF else lrs_pb2.LoadStatsRequest.FromString(raw)

@@ -1,4 +1,7 @@
-"""The current resources of all services, as messages. `core.xds.stream` decides which of them a client gets."""
+"""Builds and caches the xDS resources of all services, as protobuf messages.
+
+`core.xds.stream` decides which of them a client gets.
+"""
 
 from __future__ import annotations
 
@@ -28,31 +31,45 @@ TYPE_URLS: Mapping[ResourceKind, str] = {
 }
 
 _Resource = tuple[str, any_pb2.Any]
-"""A version, which follows from the content alone, and the content.
+"""An xDS resource, as a pair of its version and its content.
+
+The version follows from the content alone.
 
 So a balancer that has restarted, or another one, has the same version for the same content.
 """
 
 
 class ServiceResourceCache:
-    """All services, by their names in xDS, and their resources. Clients that get the same one share it."""
+    """Holds all services by xDS name, and caches the xDS resources that are built from them.
+
+    Clients that get the same resource share it.
+    """
 
     def __init__(self, find_spec: Callable[[str], ServiceSpec]) -> None:
-        """Start without services; `find_spec` returns the settings of a service by its name."""
+        """Create a cache that has no services yet.
+
+        `find_spec` returns the settings of a service by its name.
+        """
         self.is_complete = False
-        """Whether all services are known. Before that, no client is told that a service has no members."""
+        """Whether all services are known yet.
+
+        Until then, no client is told that a service has no members.
+        """
         self.services_by_name: dict[str, XdsService] = {}
-        """The services by name. One without members stays, because clients such as Envoy refer to its name."""
+        """All known services, by xDS name.
+
+        A service without members stays, because clients such as Envoy refer to its name.
+        """
         self.encoded_responses: dict[tuple[XdsResponse, bool], bytes] = {}
-        """The latest encoded responses, by response and whether it is a delta."""
+        """A cache of serialized xDS responses, keyed by the response and whether it is a delta."""
         self._find_spec = find_spec
         self._resources_by_service: dict[
             str, tuple[XdsService, dict[tuple[ResourceKind, ClientDialect, str | None], _Resource]]
         ] = {}
-        """The resources of known services, with the state from which they were made."""
+        """The cached xDS resources of each service, with the service state from which they were built."""
 
     def find_resource(self, kind: ResourceKind, name: str, dialect: ClientDialect, host: str) -> _Resource | None:
-        """Return a resource for a client on a host; None: it is not known yet."""
+        """Return the xDS resource for a client's dialect and host, or None if it is not known yet."""
         if kind is ResourceKind.LISTENER:
             return _build_listener(self._find_spec(name))
         if not self.is_complete:
@@ -80,7 +97,10 @@ class ServiceResourceCache:
 
 
 class ClientCatalog:
-    """The resources as one client gets them; the `ClientCatalog` of `core.xds.stream`."""
+    """One client's view of the xDS resources.
+
+    It implements the `ClientCatalog` of `core.xds.stream`.
+    """
 
     def __init__(self, services: ServiceResourceCache, dialect: ClientDialect, host: str) -> None:
         """Store the shared, changing services, and the client's dialect and host."""
@@ -89,7 +109,10 @@ class ClientCatalog:
         self._host = host
 
     def list_names(self, kind: ResourceKind) -> Collection[str] | None:
-        """Return the names of all services. Their listeners are for gRPC clients, which name the one that they need."""
+        """Return the names of all xDS resources of a kind, or None if not all services are known yet.
+
+        No listeners are listed. They are for gRPC clients, which name the one that they need.
+        """
         if kind is ResourceKind.LISTENER:
             return ()
         return self._services.services_by_name.keys() if self._services.is_complete else None
@@ -104,12 +127,15 @@ class ClientCatalog:
         )
 
     def get_version(self, kind: ResourceKind, name: str) -> str | None:
-        """Return the version of a resource; None: it is not known yet."""
+        """Return the version of an xDS resource, or None if the resource is not known yet."""
         found = self._find_resource(kind, name)
         return None if found is None else found[0]
 
     def encode_response(self, response: XdsResponse, *, is_delta: bool) -> bytes:
-        """Return a response as bytes. Clients that follow the same services share them."""
+        """Serialize an xDS response.
+
+        The bytes are cached, so clients that subscribe to the same services share them.
+        """
         key, cache = (response, is_delta), self._services.encoded_responses
         if key not in cache:
             if len(cache) >= _MAX_CACHED_RESPONSES:
@@ -187,7 +213,7 @@ def _build_endpoints(service: XdsService, dialect: ClientDialect, preferred_host
 
 @lru_cache(maxsize=_MAX_CACHED_RESOURCES)
 def _build_empty_endpoints(name: str) -> _Resource:
-    """Return the endpoints of a service without any."""
+    """Return the xDS endpoints resource of a service that has no members."""
     return _add_version(resources.build_endpoints(name, ()))
 
 

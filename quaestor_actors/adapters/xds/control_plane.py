@@ -1,4 +1,4 @@
-"""The control plane for gRPC's own clients (xDS): it tells them where the members of each service are.
+"""The xDS control plane, which tells standard gRPC clients where the members of each service are.
 
 It follows the balancer's view and runs on the balancer's loop. `catalog` makes the resources, `streams` serves them,
 and `call_reports` takes what clients say about their calls.
@@ -40,7 +40,10 @@ from quaestor_actors.core.xds.same_host import (
 from quaestor_actors.core.xds.user_agents import detect_dialect
 
 WEIGHT_UPDATE_INTERVAL_S = 2.0
-"""The seconds between weight updates while there are clients. The balancer remembers demand for 3 s."""
+"""The seconds between two updates of the members' weights while there are xDS clients.
+
+The balancer remembers demand for 3 s.
+"""
 
 SPILL_CHECK_INTERVAL_S = 0.2
 """The seconds between checks whether members of `same_host_first` services have spare capacity."""
@@ -57,7 +60,10 @@ _ServiceKey = tuple[str, str]
 
 
 class XdsServer:
-    """Serves xDS. Call all methods on the loop, except `list_clients` and `get_weight`."""
+    """The gRPC server that tells xDS clients where the members of each service are.
+
+    Call all methods on the loop, except `list_clients` and `get_weight`.
+    """
 
     def __init__(
         self,
@@ -71,7 +77,7 @@ class XdsServer:
         traffic: TrafficTracker,
         on_calls: OnCalls,
     ) -> None:
-        """Store the settings; `start` then listens.
+        """Store the settings and the callbacks, without listening until `start` is called.
 
         Args:
             spec: Host name, certificate and number of processes that share the port.
@@ -94,7 +100,10 @@ class XdsServer:
         self._spills_by_service: dict[str, dict[str, Spillover]] = {
             each.name: {} for each in spec.services if each.same_host_first
         }
-        """The spill state of each service with `same_host_first`, by service name and then by host."""
+        """The state of each host's spillover of calls to other hosts, by service name and then by host.
+
+        Only services with `same_host_first` have one.
+        """
         self._streams = XdsStreams(self._build_catalog, on_rejection=on_rejection)
         self._weights = MemberWeights()
         self._addresses = AddressResolver()
@@ -109,7 +118,7 @@ class XdsServer:
         self._spill_check_timer: asyncio.TimerHandle | None = None
 
     async def start(self) -> None:
-        """Listen on the balancer's host name.
+        """Start the xDS server on the balancer's host name.
 
         Raises:
             ConflictError: The port is taken.
@@ -134,7 +143,10 @@ class XdsServer:
             self._check_spills()
 
     async def close(self) -> None:
-        """Stop listening. Clients continue with what they have, and connect again."""
+        """Stop the xDS server.
+
+        Clients continue with the resources that they have, and connect again.
+        """
         for timer in (self._weight_update_timer, self._spill_check_timer):
             if timer is not None:
                 timer.cancel()
@@ -146,7 +158,10 @@ class XdsServer:
         return self._streams.list_clients()
 
     def get_weight(self, location: Location) -> float | None:
-        """Return the weight that clients get for a member; None: it has never reported a load. Thread-safe."""
+        """Return the weight that clients get for a member, or None if it has never reported a load.
+
+        This is thread-safe.
+        """
         return self._weights.get_weight(location)
 
     def is_published(self, registration: Registration) -> bool:
@@ -159,7 +174,7 @@ class XdsServer:
         return any((member.address, member.location.port) == place for member in service.members)
 
     def mark_services_complete(self) -> None:
-        """Begin to tell clients where services are: now all of them are known.
+        """Record that all services are known, and begin to send their endpoints to clients.
 
         A balancer that has just started knows none, and clients would drop their members if it said so.
         """
@@ -170,7 +185,10 @@ class XdsServer:
         self._streams.push_all()
 
     def refresh_services(self, services: Iterable[_ServiceKey]) -> None:
-        """Schedule an update of services that may have changed, for after the current event."""
+        """Schedule a rebuild of the xDS resources of services that may have changed.
+
+        It runs after the current event.
+        """
         if self._services.is_complete:
             if not self._changed_services:
                 asyncio.get_running_loop().call_soon(self._publish_changed_services)
@@ -181,7 +199,10 @@ class XdsServer:
         self._weights.record_load(location, report, now=self._loop.time())
 
     def forget_member(self, registration: Registration) -> None:
-        """Forget a member that was withheld: it may come back at another address, and with another speed."""
+        """Forget the IP address and the weight of a member that was withheld.
+
+        It may come back at another address, and with another speed.
+        """
         if self._ip_by_registration.pop(registration, None) is not None:
             self._addresses.forget(registration.location.host_name, registration.location.port)
         self._weights.forget(registration.location)
@@ -191,7 +212,7 @@ class XdsServer:
         return ClientCatalog(self._services, detect_dialect(node.user_agent_name, format_client_version(node)), host)
 
     def _publish_changed_services(self) -> None:
-        """Publish the changed services."""
+        """Rebuild the services that have changed, and send them to their clients."""
         changed, self._changed_services = self._changed_services, set()
         self._publish([self._build_service(*key) for key in changed])
 
@@ -203,7 +224,7 @@ class XdsServer:
             self._streams.push_services(updates)
 
     def _build_service(self, scope: str, service_name: str) -> XdsService:
-        """Return a service as it is now."""
+        """Build the xDS description of a service from the balancer's current view."""
         name = build_resource_name(scope, service_name)
         before = self._services.services_by_name.get(name) or XdsService(
             spec=self._spec.find_service(name), is_awaiting_addresses=True
@@ -263,7 +284,10 @@ class XdsServer:
             )
 
     def _get_or_resolve_address(self, registration: Registration) -> str | None:
-        """Return the IP address of a member; None or empty: it is not known yet."""
+        """Return the cached IP address of a member, and start a lookup if there has been none.
+
+        The result is None or empty while the address is not known.
+        """
         if registration.location.host_name.startswith(UNIX_SCHEME):
             return None
         if registration not in self._ip_by_registration:
@@ -287,7 +311,10 @@ class XdsServer:
             await asyncio.sleep(FAILED_LOOKUP_TTL_S)
 
     def _update_weights(self) -> None:
-        """Adjust the weights while there are clients, and have the loads kept fresh."""
+        """Adjust the members' weights to their speeds, and schedule the next update.
+
+        This does nothing while there are no clients. It also asks the balancer to keep the loads fresh.
+        """
         self._weight_update_timer = self._loop.call_later(WEIGHT_UPDATE_INTERVAL_S, self._update_weights)
         if not len(self._streams):
             return
@@ -312,7 +339,7 @@ def _reports_orca(entry: LiveEntry) -> bool:
 
 
 def _build_service_tls(entries: Sequence[LiveEntry], before: ServiceTls | None) -> ServiceTls | None:
-    """Return the TLS settings with which clients reach the members; None if they use no TLS.
+    """Return the TLS settings with which clients reach a service's members, or None for plain text.
 
     With another `ServiceTls`, clients open all connections anew. So the names of earlier hosts stay.
     """

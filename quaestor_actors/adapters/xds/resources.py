@@ -1,4 +1,4 @@
-"""The resources of xDS as messages: how a client reaches a service, and where its members are.
+"""Builds the xDS resources (listener, cluster, endpoints) of a service as protobuf messages.
 
 The values work for all clients that docs/xds.md lists. Each function returns the message in the `Any` that a response
 carries, always with the same bytes for the same content.
@@ -36,7 +36,9 @@ _CONNECT_TIMEOUT_S = 1
 
 FIRST_RETRY_DELAY_S = 0.05
 MAX_RETRY_DELAY_S = 1.0
-"""The first and the longest delay before a client retries a call.
+"""The longest delay before an xDS client retries a call.
+
+The first delay is `FIRST_RETRY_DELAY_S`.
 
 The delays double: 0.05, 0.1, 0.2 and 0.4 s, about the time in which a service with one member gets another one.
 """
@@ -58,7 +60,10 @@ _LEAST_REQUEST_CHOICES = 10
 """The number of members that the least-request policy compares. Go and Java allow no more."""
 
 _RING_SIZE = 4_096
-"""The points of all members on the ring; more points share the keys more evenly. gRPC allows no more."""
+"""The number of points on the consistent-hash ring, for all members together.
+
+More points share the keys more evenly, but gRPC allows no more.
+"""
 
 _DNS = common_pb2.SubjectAltNameMatcher.DNS
 
@@ -90,7 +95,10 @@ def build_listener(spec: ServiceSpec) -> any_pb2.Any:
 
 
 def _build_hash_policy(spec: ServiceSpec) -> list[route_components_pb2.RouteAction.HashPolicy]:
-    """Return the hash policy that places a call on the ring. A call without the key gets a random place."""
+    """Return the xDS hash policy that maps a call's affinity header to the consistent-hash ring.
+
+    A call without the header gets a random place.
+    """
     if spec.affinity_key is None:
         return []
     policy = route_components_pb2.RouteAction.HashPolicy()
@@ -147,7 +155,7 @@ def build_cluster(
 
 
 def _build_grpc_tls_context(tls: ServiceTls) -> tls_pb2.UpstreamTlsContext:
-    """Return the TLS context for gRPC clients, with the certificate providers of their bootstrap."""
+    """Return the TLS context for gRPC clients, which names the certificate provider in their bootstrap."""
     context = tls_pb2.UpstreamTlsContext()
     trusted = context.common_tls_context.validation_context
     trusted.ca_certificate_provider_instance.instance_name = CERTIFICATE_PROVIDER
@@ -160,7 +168,7 @@ def _build_grpc_tls_context(tls: ServiceTls) -> tls_pb2.UpstreamTlsContext:
 
 
 def _build_envoy_tls_context(tls: ServiceTls) -> tls_pb2.UpstreamTlsContext:
-    """Return the TLS context for Envoy, with the secrets of its bootstrap."""
+    """Return the TLS context for Envoy, which names the secrets in Envoy's bootstrap configuration."""
     context = tls_pb2.UpstreamTlsContext()
     trusted = context.common_tls_context.combined_validation_context
     trusted.validation_context_sds_secret_config.name = CA_SECRET_NAME
@@ -174,7 +182,7 @@ def _build_envoy_tls_context(tls: ServiceTls) -> tls_pb2.UpstreamTlsContext:
 
 
 def build_endpoints(name: str, localities: Iterable[Locality], *, weighs_members: bool = False) -> any_pb2.Any:
-    """Return the endpoints resource with the members of a service, all of which are healthy.
+    """Return the xDS endpoints resource that lists the members of a service, all marked healthy.
 
     Args:
         name: The service.
@@ -197,7 +205,10 @@ def build_endpoints(name: str, localities: Iterable[Locality], *, weighs_members
 
 
 def _set_balancing_policy(found: cluster_pb2.Cluster, policy: XdsBalancingPolicy) -> None:
-    """Set a cluster's policy. Clients take the first listed one that they know; old ones use localities."""
+    """Set the load-balancing policy of an xDS cluster resource.
+
+    Clients take the first listed policy that they know. Old clients use localities.
+    """
     round_robin = round_robin_pb2.RoundRobin()
     match policy:
         case XdsBalancingPolicy.LEAST_REQUEST:

@@ -30,7 +30,10 @@ from quaestor_actors.core.xds.stream import (
 )
 
 MAX_CLIENT_TEXT_CHARS = 4_000
-"""The length to which clients' texts are cut: gRPC reports the errors of all resources in one text."""
+"""The maximum number of characters that are kept of a text from an xDS client.
+
+gRPC reports the errors of all resources in one text.
+"""
 
 _ADS_SERVICE_NAME = "envoy.service.discovery.v3.AggregatedDiscoveryService"
 
@@ -43,10 +46,13 @@ _Context = grpc.aio.ServicerContext[Any, Any]
 
 
 class XdsStreams:
-    """All open streams. Call the methods on the loop, except `list_clients`."""
+    """The xDS discovery service (ADS), which holds one open stream for each client.
+
+    Call the methods on the loop, except `list_clients`.
+    """
 
     def __init__(self, build_catalog: _CatalogFactory, *, on_rejection: Callable[[XdsRejected], None]) -> None:
-        """Begin without streams.
+        """Create the service, which has no open streams yet.
 
         Args:
             build_catalog: Returns the resources as a client gets them, from its node and its IP address.
@@ -60,7 +66,10 @@ class XdsStreams:
         return len(self._open_streams)
 
     def add_to_server(self, server: grpc.aio.Server) -> None:
-        """Make a server answer xDS clients. Requests and responses are bytes, because many clients share a response."""
+        """Register the xDS discovery service with a gRPC server.
+
+        Requests and responses are handled as bytes, because many clients share a response.
+        """
         handlers: dict[str, grpc.RpcMethodHandler[Any, Any]] = {
             name: grpc.stream_stream_rpc_method_handler(partial(self._serve_stream, is_delta))
             for name, is_delta in (("StreamAggregatedResources", False), ("DeltaAggregatedResources", True))
@@ -68,7 +77,7 @@ class XdsStreams:
         server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(_ADS_SERVICE_NAME, handlers),))
 
     def push_services(self, names: Collection[str]) -> None:
-        """Send changed services to the clients that follow them."""
+        """Send the changed services to the clients that subscribe to them."""
         for stream in self._open_streams:
             if stream.follows_any(names):
                 stream.wake()
@@ -79,7 +88,10 @@ class XdsStreams:
             stream.wake()
 
     def list_clients(self) -> tuple[XdsClient, ...]:
-        """Return all clients. Thread-safe."""
+        """Return a description of each connected xDS client.
+
+        This is thread-safe.
+        """
         now = time.monotonic()
         return tuple(stream.describe_client(now) for stream in list(self._open_streams))
 
@@ -114,12 +126,15 @@ class _OpenStream:
         self._state = XdsStreamState(is_delta=is_delta)
         self._node = base_pb2.Node()
         self._catalog: ClientCatalog | None = None
-        """The resources for this client; None before its first request, which says what client it is."""
+        """The client's view of the xDS resources, or None before its first request.
+
+        That request says what kind of client it is.
+        """
         self._update_event = asyncio.Event()
         self._has_ended = False
 
     def follows_any(self, names: Collection[str]) -> bool:
-        """Return whether the client follows one of these services."""
+        """Return whether the client subscribes to any of these services."""
         return any(each.follows_all or not each.names.isdisjoint(names) for each in self._state.subscriptions.values())
 
     def wake(self) -> None:
@@ -168,7 +183,10 @@ class _OpenStream:
             await self._context.write(self._catalog.encode_response(response, is_delta=self._state.is_delta))
 
     def describe_client(self, now: float) -> XdsClient:
-        """Return what is known of the client. Thread-safe."""
+        """Return the client's address, version, subscriptions and rejections.
+
+        This is thread-safe.
+        """
         state, node = self._state, self._node
         subscriptions = state.subscriptions.values()
         followed = {
@@ -191,7 +209,7 @@ class _OpenStream:
 
 
 class _RequestRefusedError(Exception):
-    """A request cannot be served, and its stream ends."""
+    """The error for an xDS request that cannot be served, which ends its stream."""
 
     def __init__(self, code: grpc.StatusCode, reason: str) -> None:
         super().__init__(reason)
@@ -199,7 +217,7 @@ class _RequestRefusedError(Exception):
 
 
 def _extract_rejection_reason(message: discovery_pb2.DiscoveryRequest | discovery_pb2.DeltaDiscoveryRequest) -> str:
-    """Return why a client rejects a response, in its own words; empty: it does not."""
+    """Return the client's error message if its request rejects a response, else an empty string."""
     if not message.HasField("error_detail"):
         return ""
     # Envoy writes the whole rejected resource before the reason.
@@ -207,7 +225,10 @@ def _extract_rejection_reason(message: discovery_pb2.DiscoveryRequest | discover
 
 
 def _parse_full_request(raw: bytes) -> tuple[base_pb2.Node, StateOfWorldRequest | None]:
-    """Return the client and its request; None: it is about a kind of resource that we do not have."""
+    """Parse a state-of-the-world xDS request into the client's node and the request.
+
+    The request is None if it is about a kind of resource that this server does not have.
+    """
     message = _decode_message(discovery_pb2.DiscoveryRequest, raw)
     kind = _parse_kind(message.type_url)
     if kind is None:
@@ -221,7 +242,10 @@ def _parse_full_request(raw: bytes) -> tuple[base_pb2.Node, StateOfWorldRequest 
 
 
 def _parse_delta_request(raw: bytes) -> tuple[base_pb2.Node, DeltaRequest | None]:
-    """Return the client and its delta request; None: it is about a kind of resource that we do not have."""
+    """Parse a delta xDS request into the client's node and the request.
+
+    The request is None if it is about a kind of resource that this server does not have.
+    """
     message = _decode_message(discovery_pb2.DeltaDiscoveryRequest, raw)
     kind = _parse_kind(message.type_url)
     if kind is None:

@@ -1,1 +1,1 @@
-"""One module for each subcommand of `quaestor`; commands that do the same in several ways share one."""
+"""The subcommands of `quaestor`, one module for each command or family of related commands."""

@@ -1,4 +1,4 @@
-"""`quaestor api`: where the HTTP API and the page of a running cluster are, and the token of its user."""
+"""`quaestor api`: print the address of a running cluster's HTTP API and web page, or an access token."""
 
 from __future__ import annotations
 
@@ -40,7 +40,10 @@ def api(name: str | None, *, is_token: bool, is_page: bool) -> None:
 
 
 def build_page_link(url: str, token: str) -> str:
-    """Return the link to the page of the API at this address. A browser sends no server the part after the `#`."""
+    """Return a link that signs in to the web page with a token.
+
+    The token follows the `#`, and a browser sends that part to no server.
+    """
     # Browsers refuse the addresses that stand for all of a machine's.
     reachable = re.sub(r"//(0\.0\.0\.0|\[::\]):", f"//{socket.gethostname()}:", url)
     return f"{reachable}/#token={token}"

@@ -33,7 +33,7 @@ yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for conf
 
 
 def _parse_canary_option(_context: click.Context, _parameter: click.Parameter, value: str | None) -> Canary | None:
-    """Return the canary that the option names."""
+    """Parse the value of `--canary`, a number or percentage of members."""
     try:
         return None if value is None else parse_canary(value)
     except ValueError as error:
@@ -41,7 +41,10 @@ def _parse_canary_option(_context: click.Context, _parameter: click.Parameter, v
 
 
 def _parse_digest_option(_context: click.Context, _parameter: click.Parameter, value: str | None) -> str:
-    """Return the digest that the option names. An empty variable in a script must not confirm every plan."""
+    """Return the value of `--digest`, and reject an empty one.
+
+    An empty variable in a script must not confirm every plan.
+    """
     if value == "":
         raise click.BadParameter("it is empty; `quaestor plan -o json` has the digest of a plan")
     return value or ""
@@ -115,7 +118,7 @@ def change_local_configuration(
         directory: the cluster's runtime directory.
         request: the request for the launcher.
         options: the command's options.
-        previous: the configuration of the history that the request names; None: it is about the files.
+        previous: the configuration of the history that the request names, or None if it is about the files.
     """
     read = partial(read_running_configuration, directory, previous=previous)
     reading = read()
@@ -134,7 +137,7 @@ def read_running_configuration(directory: Path, *, previous: Configuration | Non
 
     Args:
         directory: the cluster's runtime directory.
-        previous: read this one; None: the files as they are.
+        previous: the previous configuration to read, or None to read the current files.
 
     Raises:
         ConfigError: the configuration cannot be used.
@@ -162,7 +165,10 @@ def read_running_configuration(directory: Path, *, previous: Configuration | Non
 
 
 def build_rollout(directory: Path, hosts: str | None, *, carry: bool) -> HostRollout:
-    """Return a rollout to the hosts that an operator has named; with `carry` they get the files of this host."""
+    """Return a rollout of the configuration to the hosts named in `--hosts`.
+
+    With `carry`, the hosts get the configuration files of this host.
+    """
     if hosts is None:
         raise click.UsageError("--carry needs --hosts: say --hosts all, or name some")
     files = _list_carried_files(read_running_configuration(directory).configuration) if carry else ()
@@ -170,6 +176,9 @@ def build_rollout(directory: Path, hosts: str | None, *, carry: bool) -> HostRol
 
 
 def _list_carried_files(configuration: Configuration) -> tuple[tuple[str, bytes], ...]:
-    """Return the files in a configuration's directory, by their paths there. Its `envFile`s stay on this host."""
+    """Return the relative path and content of each configuration file to copy to other hosts.
+
+    These are the files in the configuration's directory. Its `envFile`s stay on this host.
+    """
     within = ((name, path) for name, path in configuration.paths_by_name.items() if name != path)
     return tuple((name, configuration.files[path]) for name, path in within)

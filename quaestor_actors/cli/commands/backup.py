@@ -1,4 +1,4 @@
-"""`quaestor backup` and `quaestor restore`: shared states, the records of jobs, and the highest fencing token."""
+"""`quaestor backup` and `quaestor restore`: save and restore shared states, job records and fencing tokens."""
 
 from __future__ import annotations
 

@@ -109,7 +109,7 @@ def chaos(
 
 
 def fetch_tree(directory: Path) -> TreeView:
-    """Return the tree of a running cluster.
+    """Fetch the supervision tree of a running cluster.
 
     Raises:
         QuaestorError: the cluster does not answer.

@@ -1,4 +1,4 @@
-"""`quaestor check`: report all errors of the configuration, and start nothing."""
+"""`quaestor check`: report all errors in the configuration, without starting anything."""
 
 from __future__ import annotations
 

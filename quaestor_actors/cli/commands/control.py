@@ -26,7 +26,7 @@ selectors_argument = click.argument(
 
 
 def add_wait_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Give a command the options for waiting until its members have reached their goals."""
+    """Add the options `--no-wait` and `--timeout` to a command."""
     no_wait = click.option("--no-wait", is_flag=True, help="Exit as soon as the cluster has received the command.")
     timeout = click.option(
         "--timeout",
@@ -41,7 +41,10 @@ def add_wait_options(command: Callable[..., Any]) -> Callable[..., Any]:
 def _run_and_wait(
     command: MemberCommand, selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout_s: float | None
 ) -> None:
-    """Send a command to members, and wait for it. Unless every selector names a member, nothing is done."""
+    """Send a command to the selected members, and wait until they have carried it out.
+
+    Nothing is done unless every selector names a member.
+    """
     directory = find_running_cluster(name)
     is_run = command is MemberCommand.RUN_NOW
     command_name = "run-now" if is_run else command.value.partition("_")[0]

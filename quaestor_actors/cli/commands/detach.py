@@ -1,4 +1,4 @@
-"""`--detach`: a launcher in the background, and a command that waits until the cluster serves."""
+"""Implements `--detach`: starts a launcher in the background, and waits until its cluster serves."""
 
 from __future__ import annotations
 
@@ -33,9 +33,9 @@ from quaestor_actors.util.bounded import UnresponsiveError
 
 LOG_NAME = "launcher.log"
 MAX_LOG_BYTES = 10_000_000
-"""The size above which the log is rotated, when a cluster starts and while it runs."""
+"""The size above which the launcher's log is rotated, both at start and while the cluster runs."""
 START_MARGIN_S = 30.0
-"""The seconds that the command waits beyond the time at which the launcher reports the state of the start."""
+"""The extra seconds that `--detach` waits for the launcher's status report beyond the start-up deadline."""
 PROGRESS_DELAY_S = 3.0
 """The seconds after which the command shows what it waits for."""
 POLL_INTERVAL_S = 1.0
@@ -45,7 +45,7 @@ ReadyCallback = Callable[[str], None]
 
 
 def run_in_background(spec: ClusterSpec, launch: Callable[[ReadyCallback], int]) -> int:
-    """Launch a cluster in a new process, and return in both processes.
+    """Fork a background launcher for a cluster, and return an exit code in both parent and child.
 
     The new process returns the exit code of the launcher, the calling one the exit code for the start.
 
@@ -89,12 +89,12 @@ def run_in_background(spec: ClusterSpec, launch: Callable[[ReadyCallback], int])
 
 
 def get_launcher_log_path(cluster: str) -> Path:
-    """Return the log of a launcher in the background."""
+    """Return the path of a background launcher's log file."""
     return runtime_directory.find_default_log_directory(os.environ, cluster) / LOG_NAME
 
 
 def open_log_stream(path: Path) -> TextIO:
-    """Return the standard error of a launcher in the background, as a stream that also maintains its log.
+    """Return a background launcher's standard error as a stream that also rotates its log file.
 
     It rotates a log that is too long, and creates a new one if the log was removed or renamed.
     """
@@ -160,7 +160,10 @@ def _report_status(pipe: int, status: str) -> None:
 
 
 def _read_log(path: Path, begins_at: int | None, descriptor: int) -> str:
-    """Return what a launcher has written; `begins_at` is None if the file does not answer."""
+    """Return the output that a background launcher has written since it started.
+
+    `begins_at` is None if the log file's disk is unresponsive.
+    """
     written = b""
     if begins_at is not None:
         with path.open("rb") as file:
@@ -172,7 +175,10 @@ def _read_log(path: Path, begins_at: int | None, descriptor: int) -> str:
 
 
 def _await_readable(descriptors: list[int], cluster: str, timeout_s: float) -> list[int]:
-    """Return the readable descriptors, or none at the timeout. Meanwhile show what the cluster's start waits for."""
+    """Wait for descriptors to become readable, while showing what the cluster's start is waiting for.
+
+    Return the readable descriptors, or an empty list at the timeout.
+    """
     deadline = time.monotonic() + timeout_s
     if ready := select.select(descriptors, [], [], PROGRESS_DELAY_S)[0]:
         return ready

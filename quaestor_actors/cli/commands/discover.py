@@ -25,19 +25,22 @@ if TYPE_CHECKING:
 GRPC_SERVICE = "Quaestor.ServiceDiscovery.ServiceDiscoveryGrpc"
 
 LocationKey = tuple[str, str, str, int]
-"""Scope, service, host and port."""
+"""The key of a service location: a tuple of scope, service name, host and port."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FoundLocation:
-    """One location of a service."""
+    """One location of a service, as returned by the balancer."""
 
     service: str
     scope: str
     host: str
     port: int
     use_tls: bool | None
-    """Whether the location uses TLS; None: not known, as the balancer's answer does not say."""
+    """Whether the location uses TLS, or None if unknown.
+
+    The balancer's answer does not include this.
+    """
 
     @property
     def address(self) -> str:
@@ -47,12 +50,12 @@ class FoundLocation:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DiscoveryQuery:
-    """The query to the balancer."""
+    """The parameters of a service discovery request to the balancer."""
 
     service: str
     scope: str
     top: int | None
-    """The number of best locations to return; None: all locations, in no order."""
+    """The number of best locations to return, or None for all locations in no particular order."""
 
 
 _TLS_WORDS = {True: "yes", False: "no", None: "-"}
@@ -79,7 +82,9 @@ def build_discover_listing(
     services: Collection[str] = (),
     unranked: int = 0,
 ) -> OutputListing[FoundLocation]:
-    """Return the locations: the best ones in the order of the answer, all of them by address.
+    """Return the output listing of the discovered locations.
+
+    The best locations are in the order of the answer. A list of all locations is sorted by address.
 
     Args:
         found: the answer of the balancer.
@@ -121,7 +126,10 @@ def build_discover_listing(
 
 
 def _suggest_service(service: str, services: Collection[str]) -> str:
-    """Return what to do about a service without servers. Clients must spell it in the same case as its servers."""
+    """Return a hint for a service that has no servers, such as a similar service name.
+
+    Clients must spell the name in the same case as its servers.
+    """
     # Only a wrong name needs this.
     from quaestor_actors.core.hosts.near_names import find_nearest_name
 
@@ -214,7 +222,7 @@ def _find_cluster_balancer(name: str | None) -> tuple[str, Mapping[LocationKey, 
 def ask_balancer(
     address: str, query: DiscoveryQuery, access: ConnectionOptions, tls_by_location: Mapping[LocationKey, bool]
 ) -> list[FoundLocation]:
-    """Return the locations from a balancer's answer.
+    """Ask a balancer for the locations of a service, and return them.
 
     Raises:
         OperationError: the balancer does not answer.

@@ -1,4 +1,4 @@
-"""`quaestor doctor`: problems with the clusters of this machine, with place and remedy."""
+"""`quaestor doctor`: list the problems of this machine's clusters, with where they are and how to fix them."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.listings import DoctorDocument
 
 _NO_CONFIGURATION_TEXT = "not found in"
-"""A part of the error if there is no configuration."""
+"""The text by which the error for a missing configuration is recognised."""
 
 _COLOURS = {Severity.ERROR: Colour.RED, Severity.WARNING: Colour.YELLOW}
 
@@ -121,7 +121,7 @@ def _try_read_configuration(
 
 
 def build_doctor_listing(findings: list[Finding], *, remarks: tuple[str, ...] = ()) -> OutputListing[Finding]:
-    """Return the listing of the findings, the worst first."""
+    """Return the output listing of the doctor's findings, most severe first."""
     rows = sorted(findings, key=lambda one: list(Severity).index(one.severity))
     document: DoctorDocument = {
         "schemaVersion": SCHEMA_VERSION,

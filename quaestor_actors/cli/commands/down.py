@@ -71,10 +71,10 @@ class _ShutdownWait:
     quiet_until: float = field(default_factory=lambda: time.monotonic() + PROGRESS_DELAY_S)
     progress: ProgressReporter = field(default_factory=create_stderr_progress)
     exit_hint: str = "nothing has been asked to stop yet"
-    """The text that says what happens if the command exits now."""
+    """The message that says what happens to the cluster if this command exits now."""
 
     def show_progress(self, what: str, next_step: str = "") -> None:
-        """Show what the command waits for, or give up when the time is over."""
+        """Show what the command is waiting for, or exit if its timeout has passed."""
         left_s = None if self.deadline is None else self.deadline - time.monotonic()
         if left_s is not None and left_s <= 0:
             self.give_up(f"not done in time: {what}", ExitCode.TIMED_OUT)
@@ -82,7 +82,7 @@ class _ShutdownWait:
             self.progress.show(what, left_s=left_s, next_step=next_step)
 
     def give_up(self, why: str, code: ExitCode) -> None:
-        """Exit the command, and say what happens without it."""
+        """Stop waiting and exit, after printing the reason and what the cluster does next."""
         self.progress.clear()
         click.echo(f"quaestor: {why}; {self.exit_hint}", err=True)
         raise click.exceptions.Exit(code)
@@ -131,7 +131,10 @@ def _stop_cluster(name: str | None, wait: _ShutdownWait, *, with_members: bool, 
 
 
 def _collect_hints(directory: Path) -> list[str]:
-    """Return what an operator should know after a cluster has stopped. Call it while the cluster still runs."""
+    """Return the hints to print after a cluster has stopped, such as how to start it again.
+
+    Call this while the cluster still runs.
+    """
     found = []
     launcher = runtime_directory.find_launcher_pid(directory)
     if launcher is not None and (command := find_start_command(launcher)) is not None:

@@ -1,4 +1,4 @@
-"""`quaestor events`: show what has happened, from the files of all supervisors, also while no cluster runs."""
+"""`quaestor events`: show a cluster's events from the supervisors' files, even if it is not running."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def events(
 
 
 def _choose_log_directory(name: str | None, selectors: Sequence[str]) -> Path | None:
-    """Return the log directory of the cluster; None: the events are those of groups alone."""
+    """Return the cluster's log directory, or None if only the events of groups are to be shown."""
     try:
         directory = find_log_directory(name)
     except NotRunningError:
@@ -113,7 +113,7 @@ def _follow_events(
 
 
 def _print_event(event: Event, listing: OutputListing[Event], output: OutputOptions) -> None:
-    """Show one event: as a line, as the row of a list, or as a document like that of the list."""
+    """Print one event in the chosen output format: a text line, a TSV row or a document."""
     screen = output.measure_screen()
     match output.form:
         case OutputFormat.TABLE | OutputFormat.WIDE:

@@ -1,4 +1,4 @@
-"""`quaestor health`: ask any gRPC server for its health, by the standard protocol."""
+"""`quaestor health`: check the health of any gRPC server with the standard health protocol."""
 
 from __future__ import annotations
 
@@ -35,15 +35,15 @@ EXIT_CODES = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HealthAnswer:
-    """The health of a service, by the answer of its server."""
+    """The result of one gRPC health check of a service."""
 
     address: str
     service: str
-    """The service's name; empty: the server as a whole."""
+    """The name of the checked service, or an empty string for the server as a whole."""
     status: HealthCheckStatus
     reason: str
     remedy: str = ""
-    """If the server does not answer: the reason and the remedy in one sentence."""
+    """A sentence that says why the server does not answer and what to do, or an empty string."""
 
 
 _COLUMNS: tuple[Column[HealthAnswer], ...] = (
@@ -60,7 +60,7 @@ _COLUMNS: tuple[Column[HealthAnswer], ...] = (
 
 
 def build_health_listing(answer: HealthAnswer) -> OutputListing[HealthAnswer]:
-    """Return a listing with one row for the answer."""
+    """Return an output listing with one row for a health check's result."""
     document: HealthDocument = {
         "schemaVersion": SCHEMA_VERSION,
         "checks": [
@@ -98,7 +98,9 @@ def health(address: str, service: str, access: ConnectionOptions, output: Output
 
 
 def check_health(address: str, service: str, access: ConnectionOptions) -> HealthAnswer:
-    """Return the health of a service; a server that does not answer is `unreachable`.
+    """Send a gRPC health check for a service, and return the result.
+
+    A server that does not answer has the status `unreachable`.
 
     Raises:
         OperationError: a file that the options name cannot be used.

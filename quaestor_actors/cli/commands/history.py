@@ -1,4 +1,4 @@
-"""`quaestor history`: show the configurations that were in force, also while no cluster runs."""
+"""`quaestor history`: show the configurations that were in force, even if the cluster is not running."""
 
 from __future__ import annotations
 

@@ -36,7 +36,7 @@ from quaestor_actors.operations.waiting.outcome import RequestedChange
 CHANGE_TIMEOUT_S = 300.0
 
 _MAX_AUTO_CONFIRMATIONS = 3
-"""How many further plans for the same configuration `--yes` confirms."""
+"""The number of times that `--yes` accepts a changed plan for the same configuration."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,9 +48,9 @@ class ChangeOptions:
     """Whether to make the change without asking for confirmation."""
     no_wait: bool = False
     timeout_s: float | None = None
-    """The seconds to wait for each host; None: the default."""
+    """The seconds to wait for each host, or None for the default."""
     digest: str = ""
-    """The digest of an earlier plan, which replaces the confirmation; empty: there is none."""
+    """The digest of a plan that the user has already confirmed, or an empty string if there is none."""
 
 
 def run_rollout(rollout: HostRollout, options: ChangeOptions, *, file: str = "") -> None:
@@ -93,7 +93,7 @@ def run_rollout(rollout: HostRollout, options: ChangeOptions, *, file: str = "")
 
 
 def _print_plans(rollout: HostRollout, plans: Mapping[str, ChangePlan], file: str) -> None:
-    """Print the actions, and on standard error their steps, or that there are none."""
+    """Print each host's planned actions, and on standard error the plan's steps or that nothing changes."""
     remarks = []
     for host, plan in plans.items():
         for action in add_host_to_subjects(summarize_actions(plan.actions), host):
@@ -112,7 +112,10 @@ def _print_plans(rollout: HostRollout, plans: Mapping[str, ChangePlan], file: st
 def _begin_confirmed_change(
     rollout: HostRollout, host: str, plan: ChangePlan, options: ChangeOptions, file: str = ""
 ) -> RequestedChange:
-    """Have one host begin the confirmed change. On a terminal, a changed plan is shown and confirmed anew."""
+    """Start the confirmed configuration change on one host.
+
+    If the plan has changed meanwhile, it is shown and confirmed again on a terminal.
+    """
     confirmations_left = _MAX_AUTO_CONFIRMATIONS if options.skips_confirmation else 0
     while True:
         try:
@@ -134,7 +137,10 @@ def _build_outdated_plan_error(error: OutdatedPlanError) -> ConflictError:
 
 
 def _change_host_and_wait(rollout: HostRollout, host: str, plan: ChangePlan, options: ChangeOptions) -> RequestedChange:
-    """Change one of several hosts, and wait for the result. On failure, report the state of the other hosts."""
+    """Change the configuration of one of several hosts, and wait for the result.
+
+    On failure, report the state of the other hosts.
+    """
     rest = _describe_other_hosts(rollout.host_order, host)
     try:
         change = _begin_confirmed_change(rollout, host, plan, options)
@@ -156,7 +162,7 @@ def _change_host_and_wait(rollout: HostRollout, host: str, plan: ChangePlan, opt
 
 
 def _describe_other_hosts(order: tuple[str, ...], current: str) -> str:
-    """Return, for people, the configurations of the hosts before and after the current one."""
+    """Return a message that says which other hosts a rollout has already changed, and which it has not."""
     changed, later = order[: order.index(current)], order[order.index(current) + 1 :]
     parts = [f"{', '.join(later)}: not changed"] if later else []
     if changed:
@@ -166,7 +172,10 @@ def _describe_other_hosts(order: tuple[str, ...], current: str) -> str:
 
 
 def follow_change(change: RequestedChange, cluster: str, timeout_s: float | None) -> None:
-    """Wait for a change of this host's configuration, and print each member that is done; None: the default time."""
+    """Wait for a change of this host's configuration, and print each member as it finishes.
+
+    If `timeout_s` is None, the default timeout applies.
+    """
     wait_for_change(change, cluster, CHANGE_TIMEOUT_S if timeout_s is None else timeout_s, print_change)
 
 

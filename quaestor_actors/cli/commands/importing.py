@@ -1,4 +1,4 @@
-"""`quaestor import`: translate the files of another tool, list what has no counterpart, and check the result."""
+"""`quaestor import`: convert another tool's configuration, list what has no equivalent, and check the result."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ def _format_count(number: int, noun: str) -> str:
 
 
 def _write_configuration(file: Path, text: str, *, is_private: bool) -> None:
-    """Write the file atomically, because a running cluster may watch it."""
+    """Write the configuration file atomically, because a running cluster may be watching it."""
     try:
         file.parent.mkdir(parents=True, exist_ok=True)
         write_atomically(file, text, mode=PRIVATE_MODE if is_private else None)

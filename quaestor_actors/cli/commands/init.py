@@ -36,22 +36,25 @@ _RUNNER_WORDS = re.compile(
     r"(?:python|pypy|node|deno|bun|ruby|perl|php|java|go|dotnet|bash|sh|env|uv|uvx|poetry|pipenv|npm|npx|yarn|pnpm|run|"
     r"start|exec|uvicorn|hypercorn|gunicorn|granian|daphne|flask)[\d.]*"
 )
-"""The pattern of interpreters and launchers: words that stand before the name of the program that they run."""
+"""The pattern of interpreters and wrappers, such as `python` or `npx`, that precede a program's name."""
 
 _SCRIPT = re.compile(r"(.+)\.(?:py|pyz|js|mjs|cjs|ts|rb|pl|php|java|go|jar|war|dll|sh|exe)", re.IGNORECASE)
 _VERSION = re.compile(r"[-_]v?\d+(?:\.\d+)*(?:[-.]\w+)*$")
 _GENERIC_MODULE_NAMES = frozenset({"main", "__main__", "app", "application", "asgi", "wsgi"})
-"""Names of modules that say less than the name of their package."""
+"""The module names that are too generic to name an agent, so that their package's name is used."""
 
 _GENERIC_DIRECTORY_NAMES = frozenset({"conf", "config", "etc", "quaestor"})
-"""Names of directories that say less than the name of the directory above."""
+"""The directory names that are too generic to name a cluster, so that their parent's name is used."""
 
 
 class _TrailingCommand(click.Command):
-    """A command whose last argument is another command, with options of its own."""
+    """A click command whose last argument is a program's command line, which has its own options."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Refuse an option of ours after the other command, which would get it."""
+        """Parse the arguments, and reject a `quaestor` option that comes after the program's name.
+
+        The program would get that option.
+        """
         has_separator = "--" in args
         own = {name for each in self.params for name in each.opts if name.startswith("--")}
         rest = super().parse_args(ctx, args)
@@ -118,7 +121,7 @@ def build_starter(
     environ: Mapping[str, str],
     balancer_file: str = "",
 ) -> StarterConfig:
-    """Return the configuration for a command.
+    """Return the initial configuration that runs the given command as an agent.
 
     Args:
         command: variables, the program and its arguments, as a shell has split them.
@@ -126,7 +129,7 @@ def build_starter(
         count: how many processes run.
         directory: the absolute path of the directory of the configuration.
         environ: the environment, with the PATH in which the program is looked up.
-        balancer_file: the name of a file that sets up the balancer already; empty: there is none.
+        balancer_file: the name of a file that sets up the balancer already, or an empty string if there is none.
 
     Raises:
         click.UsageError: `quaestor check` would refuse the configuration, or clients would not find the services.
@@ -160,7 +163,7 @@ def build_starter(
 
 
 def _validate_starter(starter: StarterConfig) -> None:
-    """Refuse what the configuration would refuse, in the words of the command line."""
+    """Raise a usage error for any value that the configuration's validation would reject."""
     # Imported late for the same reason as in `init`.
     from pydantic import TypeAdapter, ValidationError
 
@@ -194,7 +197,7 @@ def _validate_starter(starter: StarterConfig) -> None:
 
 
 def _resolve_program(word: str, *, directory: Path, here: Path, environ: Mapping[str, str]) -> str:
-    """Return the program as the configuration names it."""
+    """Check that the program exists, and return the name or path to write into the configuration."""
     # Imported late for the same reason as in `init`.
     from quaestor_actors.config.checks.process import ExecutableNotFoundError, ExecutableNotUsableError, find_executable
 
@@ -216,19 +219,25 @@ def _resolve_program(word: str, *, directory: Path, here: Path, environ: Mapping
 
 
 def _make_relative(directory: Path, path: Path, *, here: Path) -> str:
-    """Return a path relative to the configuration's directory, if both are in the current directory; else as it is."""
+    """Return a path relative to the configuration's directory, if both are under the current directory.
+
+    Otherwise the path is returned unchanged.
+    """
     are_here = path.is_relative_to(here) and directory.is_relative_to(here)
     return os.path.relpath(path, directory) if are_here else str(path)
 
 
 def _derive_cluster_name(directory: Path) -> str:
-    """Return the name of a cluster after the directory of its configuration: `shop` for `/srv/shop/conf`."""
+    """Derive a cluster's name from its configuration directory, such as `shop` from `/srv/shop/conf`."""
     is_named = directory.name.lower() not in _GENERIC_DIRECTORY_NAMES
     return _sanitize_name(directory.name if is_named else directory.parent.name) or "cluster"
 
 
 def _derive_agent_name(words: Iterable[str], services: tuple[str, ...]) -> str:
-    """Return a name for an agent: after its service, else after the program, `Server` for `python3 -u server.py`."""
+    """Derive an agent's name from its first service, or else from its program.
+
+    For example, `python3 -u server.py` gives `Server`.
+    """
     if services:
         name = _sanitize_name(services[0].rpartition(".")[2])
     else:
@@ -243,7 +252,10 @@ def _derive_agent_name(words: Iterable[str], services: tuple[str, ...]) -> str:
 
 
 def _extract_program_name(word: str) -> str:
-    """Return the name in a word: `server` of `bin/server.py`, `shop` of `shop.main:app` and of `shop-1.0.jar`."""
+    """Extract a program's name from a command-line word, such as `server` from `bin/server.py`.
+
+    Both `shop.main:app` and `shop-1.0.jar` give `shop`.
+    """
     name = PurePath(word.partition(":")[0]).name
     if script := _SCRIPT.fullmatch(name):
         return _VERSION.sub("", script[1])
@@ -251,5 +263,5 @@ def _extract_program_name(word: str) -> str:
 
 
 def _sanitize_name(text: str) -> str:
-    """Return a text as a name that the configuration accepts, and that needs no quotes in a shell."""
+    """Turn a text into a name that the configuration accepts, and that needs no quotes in a shell."""
     return re.sub(r"[^\w.-]+", "-", unicodedata.normalize("NFC", text)).strip(".-_")[:60]

@@ -53,7 +53,10 @@ TIMEOUT_MARGIN_S = 30.0
 WATCHDOG_S = 30
 RESTART_DELAY_S = 2
 NOFILE_LIMITS = "65536:524288"
-"""The soft and the hard limit of open files. The hard one is systemd's own default."""
+"""The service's soft and hard limits of open files.
+
+The hard limit is systemd's own default.
+"""
 RELEASE_CGROUP_SCRIPT = (
     'own=$$(sed -n s/^0:://p /proc/self/cgroup); echo -cpu -memory > "/sys/fs/cgroup$${own%%/.control}'
     '/cgroup.subtree_control"'
@@ -63,13 +66,13 @@ RELEASE_CGROUP_SCRIPT = (
 systemd runs it in `.control` below the service.
 """
 UNIT_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9:_.-]{0,199}")
-"""The names that systemd.unit(5) allows, without templates and escapes."""
+"""The pattern of the unit names that systemd.unit(5) allows, without templates and escapes."""
 UnitLines = list[str]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SystemdService:
-    """A cluster as a systemd service."""
+    """The settings from which a cluster's systemd unit file is written."""
 
     name: str
     spec: ClusterSpec
@@ -79,18 +82,21 @@ class SystemdService:
     config_directory: Path
     """The absolute path of the configuration directory."""
     is_user_service: bool
-    """Whether the user's own service manager runs it, and not the system's."""
+    """Whether this is a user service (`systemctl --user`) instead of a system service."""
     run_as: str | None = None
-    """The user of a system service; None: root."""
+    """The user that a system service runs as, or None for root."""
 
     @property
     def directory_name(self) -> str:
-        """The name of its directories in /run and /var/log; after a colon systemd would read the name of a link."""
+        """The name of the service's directories in /run and /var/log.
+
+        It has no colons, because systemd reads what follows a colon as the name of a link.
+        """
         return self.name.replace(":", "-")
 
 
 def render_unit_file(service: SystemdService) -> str:
-    """Return the unit file; a comment above each line says why it is there."""
+    """Return the text of a service's unit file, with comments that explain its settings."""
     install = ["[Install]", f"WantedBy={'default' if service.is_user_service else 'multi-user'}.target"]
     sections = (
         _render_unit_section(service),
@@ -240,12 +246,12 @@ def _render_cgroup_settings(service: SystemdService) -> UnitLines:
 
 
 def _escape_specifiers(text: str) -> str:
-    """Return text in which systemd replaces nothing; `%` begins a specifier."""
+    """Escape `%` in a text, so that systemd does not expand it as a specifier."""
     return text.replace("%", "%%")
 
 
 def _pad_trailing_backslash(text: str) -> str:
-    """Return text that can end a line; a backslash at the end would join the next line."""
+    """Append a space to a text that ends in a backslash, so that systemd does not join the next line."""
     return f"{text} " if text.endswith("\\") else text
 
 
@@ -258,7 +264,9 @@ def quote_argument(text: str) -> str:
 
 
 def quote_program(path: str) -> str:
-    """Return the path of a command line's program, in which systemd replaces no variables.
+    """Quote a program's path for a unit file's command line.
+
+    systemd replaces no variables in that path.
 
     Raises:
         OperationError: systemd cannot start a program with such a name.
@@ -269,13 +277,13 @@ def quote_program(path: str) -> str:
 
 
 def format_directory_value(path: str) -> str:
-    """Return a path as the value of a setting, which systemd reads to the end of the line, without quotes."""
+    """Format a directory as an unquoted unit file value, which systemd reads to the end of the line."""
     # systemd would drop a blank at the end, and join the next line after a backslash.
     return _escape_specifiers(path) + ("/" if path.endswith(("\\", " ")) else "")
 
 
 def _require_printable_path(path: Path) -> Path:
-    """Return a path that a unit file can contain.
+    """Return a path unchanged, after checking that a unit file can contain it.
 
     Raises:
         OperationError: it has characters that cannot be printed.
@@ -316,7 +324,7 @@ def _load_configuration(directory: Path | None, environ: Mapping[str, str]) -> t
 
 
 def _describe_shell_variables(service: SystemdService, loaded: LoadedCluster) -> str:
-    """Return a remark on the variables of this shell that the configuration uses; empty: there are none."""
+    """Return a warning if the configuration uses variables of this shell, or else an empty string."""
     used = [name for name, value in loaded.configuration.secrets.items() if value and name in os.environ]
     if not (names := [name for name in used if name != "PATH"]):
         return ""
@@ -348,7 +356,10 @@ def _check_users(service: SystemdService) -> None:
 
 
 def _describe_insecure_path(service: SystemdService) -> str | None:
-    """Return a warning if another user than root or the service's own could change the program or configuration."""
+    """Return a warning if another user could change the service's program or configuration.
+
+    Only root and the service's own user are trusted.
+    """
     if service.is_user_service:
         return None
     trusted = {0} if service.run_as is None else {0, pwd.getpwnam(service.run_as).pw_uid}
@@ -363,7 +374,10 @@ def _describe_insecure_path(service: SystemdService) -> str | None:
 
 
 def _describe_impossible_limits(spec: ClusterSpec) -> Iterator[str]:
-    """Yield warnings about the limits that no unit can make possible on this machine."""
+    """Yield a warning for each configured CPU or memory limit that this machine cannot enforce.
+
+    No setting of the unit can make these limits work.
+    """
     if wanted := list(list_configured_limits(spec)):
         rights = detect_cgroup_rights(os.getpid(), find_base_directory(os.environ) / spec.name / "agents")
         for agent, controller in wanted:
@@ -383,7 +397,7 @@ def _get_default_unit_path(name: str, *, per_user: bool) -> Path:
 
 
 def write_unit(path: Path, text: str, *, force: bool) -> bool:
-    """Write the file whole or not at all; return False if it exists with this content.
+    """Write a unit file atomically, and return False if it already has this content.
 
     Raises:
         ConflictError: a different file exists, and `force` is not set.

@@ -1,4 +1,7 @@
-"""`quaestor cluster` and `quaestor load-balancer`: run in the foreground until Ctrl+C, or in the background."""
+"""`quaestor cluster` and `quaestor load-balancer`: launch a cluster or a standalone balancer.
+
+It runs in the foreground until Ctrl+C, or in the background.
+"""
 
 from __future__ import annotations
 
@@ -172,7 +175,7 @@ def _read_and_launch(
 
 
 def _describe_sample_use(reading: ConfigurationReading, directory: Path | None) -> str:
-    """Return the text that explains why the project's sample runs; empty if it does not."""
+    """Return the text that explains why the sample configuration runs, or an empty string if it does not."""
     here = find_current_directory()
     if directory is not None or reading.watched_files[0].parent.resolve() == here.resolve():
         return ""
@@ -180,7 +183,7 @@ def _describe_sample_use(reading: ConfigurationReading, directory: Path | None) 
 
 
 def _find_launch_directory(place: Path) -> Path:
-    """Return the current directory, by the name of the configuration's directory if it is the same one.
+    """Return the current directory, preferring the configuration directory's path if both are the same.
 
     That name may be a link that will lead to the next release.
     """
@@ -190,7 +193,7 @@ def _find_launch_directory(place: Path) -> Path:
 
 
 class _ReloadReader:
-    """A reader for a running cluster: it prints the remarks, and returns only the specification."""
+    """Rereads a running cluster's configuration, prints its remarks, and returns only the specification."""
 
     def __init__(self, reader: ConfigurationReader, console: Console) -> None:
         self._reader = reader

@@ -27,7 +27,7 @@ _LAST_TICK = (datetime.max.replace(tzinfo=UTC) - _FIRST_TICK) // timedelta(micro
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServiceLoadRow:
-    """The load of a service, by the report of its server."""
+    """The row of `quaestor load` with the load that a server reports for one service."""
 
     address: str
     service: str
@@ -36,14 +36,17 @@ class ServiceLoadRow:
 
     @property
     def load(self) -> float | None:
-        """The rate that the service reports; otherwise requests per capacity, or None if the capacity is 0."""
+        """The service's load: its reported rate, or else its current requests divided by its capacity.
+
+        It is None if there is no rate and the capacity is 0.
+        """
         if self.report.known_load_rate is not None:
             return self.report.known_load_rate
         return self.report.current_requests / self.report.request_capacity if self.report.request_capacity else None
 
     @property
     def changed_at(self) -> str | None:
-        """When the report last changed, as ISO 8601; None: never, or that is not known."""
+        """The time at which the load report last changed, as ISO 8601, or None if never or unknown."""
         ticks = self.report.timestamp_ticks
         if not 0 < ticks <= _LAST_TICK:
             return None
@@ -81,7 +84,7 @@ _COLUMNS: tuple[Column[ServiceLoadRow], ...] = (
 
 
 def build_load_listing(load: ServiceLoadRow) -> OutputListing[ServiceLoadRow]:
-    """Return a listing with one row for the load."""
+    """Return an output listing with one row for a service's load."""
     document: LoadDocument = {"schemaVersion": SCHEMA_VERSION, "loads": [_build_load_document(load)]}
     return OutputListing(columns=_COLUMNS, rows=(load,), document=document)
 

@@ -1,4 +1,4 @@
-"""`quaestor logs`: show the output of members, also while nothing runs."""
+"""`quaestor logs`: show the output of members, even if the cluster is not running."""
 
 from __future__ import annotations
 
@@ -113,20 +113,23 @@ def logs(
 
 
 class LogLineWriter:
-    """Writes lines of members to standard output, with the members' names if there are several."""
+    """Writes members' log lines to standard output, prefixed with the member's name if there are several."""
 
     def __init__(self, members: Iterable[str], *, is_json: bool = False, has_times: bool | None = None) -> None:
-        """Take the names of all members, and the form of the lines; `has_times` None: as standard output needs it."""
+        """Set up the line format for the given members.
+
+        If `has_times` is None, lines have timestamps only in a terminal.
+        """
         names = list(members)
         self._name_width = max(map(len, names)) if len(names) > 1 else 0
         self._is_for_terminal = inspect_screen(sys.stdout, ColourChoice.AUTO, os.environ).is_terminal
         self._is_json = is_json
         self._has_times = self._is_for_terminal if has_times is None else has_times
         self.needs_times = is_json or self._has_times or self._name_width > 0
-        """Whether the lines need their times, or their order."""
+        """Whether the log lines must be read with timestamps, for display or for sorting."""
 
     def write(self, found: Iterable[OutputLines]) -> None:
-        """Write lines; a terminal gets them without control characters."""
+        """Write log lines to standard output, without control characters if it is a terminal."""
         ready: list[bytes] = []
         length = 0
         for lines in found:

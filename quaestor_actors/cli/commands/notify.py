@@ -1,4 +1,4 @@
-"""`quaestor notify`: the receivers of incidents, what they know, and whether messages reach them."""
+"""`quaestor notify`: show the receivers of alerts and their open incidents, or send them a test message."""
 
 from __future__ import annotations
 
@@ -35,23 +35,23 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NotifyRow:
-    """The row of one receiver."""
+    """The row of one alert receiver in the output of `quaestor notify`."""
 
     name: str
     channel: str
     """The way in which the receiver gets messages: `program`, `webhook` or `mail`."""
     incidents: tuple[str, ...]
-    """The open incidents of which the receiver knows."""
+    """The open incidents that the receiver has been notified of."""
     unsent_count: int
     """The number of messages that wait to be sent to the receiver."""
     problem: str
-    """The reason why the last attempt to send one of them failed; empty: none has failed."""
+    """The error of the last failed attempt to send a waiting message, or an empty string if none failed."""
     test_outcome: DeliveryOutcome | None
-    """The outcome of the test message; None: none was sent."""
+    """The outcome of the test message, or None if none was sent."""
 
     @property
     def problem_text(self) -> str:
-        """The problem of the test message, or of the last message that has not arrived."""
+        """The delivery problem to display: that of the test message, or else of the last undelivered message."""
         return self.problem if self.test_outcome is None else self.test_outcome.problem or self.test_outcome.remark
 
 
@@ -135,7 +135,7 @@ def _get_channel(receiver: ReceiverSpec) -> str:
 
 
 def _send_test_messages(spec: ClusterSpec) -> Iterator[tuple[str, DeliveryOutcome]]:
-    """Send all receivers a test message at the same time; yield the outcome for each."""
+    """Send a test message to all receivers at once, and yield each receiver's name and outcome."""
     # Only a test needs these modules.
     from quaestor_actors.adapters.alerts.sender_process import ATTEMPT_TIMEOUT_S, DeliveryAttempt
     from quaestor_actors.core.alerts.message import build_test_message

@@ -1,4 +1,4 @@
-"""`quaestor peers`: the groups of services, their members and leaders; `quaestor peers hand-over` changes a leader."""
+"""`quaestor peers`: show groups with their members and leaders, or hand over a group's leadership."""
 
 from __future__ import annotations
 
@@ -43,27 +43,27 @@ def hand_over(group: str, member: str | None) -> None:
 
 
 class CommandWithSubcommands(click.Command):
-    """A command whose first word may also be a subcommand; any other word is an argument of its own."""
+    """A click command whose first argument is either a subcommand or an ordinary argument."""
 
     commands = {"hand-over": hand_over}  # noqa: RUF012 - like `click.Group.commands`
 
     def make_context(
         self, info_name: str | None, args: list[str], parent: click.Context | None = None, **extra: Any
     ) -> click.Context:
-        """Return the context of this command, or that of the subcommand."""
+        """Return the click context of the subcommand if the first argument names one, or else of this command."""
         if args and (subcommand := self.commands.get(args[0])) is not None:
             return subcommand.make_context(f"{info_name} {args[0]}", args[1:], parent, **extra)
         return super().make_context(info_name, args, parent, **extra)
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Write the options, and then the subcommands."""
+        """Write the help sections for the options and the subcommands."""
         super().format_options(ctx, formatter)
         with formatter.section("Commands"):
             formatter.write_dl([(name, subcommand.get_short_help_str()) for name, subcommand in self.commands.items()])
 
 
 def _complete_first_argument(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Return the groups, and the subcommands of `peers`."""
+    """Return shell completions for group names and the subcommands of `quaestor peers`."""
     subcommands = [name for name in CommandWithSubcommands.commands if name.startswith(incomplete)]
     return [*complete_group_names(context, parameter, incomplete), *subcommands]
 
@@ -82,7 +82,10 @@ def peers(group: str | None, output: OutputOptions) -> None:
 
 
 def _wrap_head_lines(listing: OutputListing[PeerRow], output: OutputOptions) -> OutputListing[PeerRow]:
-    """Return the listing with its head lines wrapped instead of cut: their ends say what to do."""
+    """Return the listing with its header lines wrapped to the terminal's width instead of truncated.
+
+    The ends of these lines say what to do.
+    """
     width = None if output.form is OutputFormat.WIDE else output.measure_screen().width
     return replace(
         listing, header_lines=tuple(line for text in listing.header_lines for line in wrap_text(text, width))

@@ -1,4 +1,4 @@
-"""`quaestor registry list`, `watch` and `remove_entry`: the registered locations, their owners and leases."""
+"""`quaestor registry`: list, watch or remove the registered locations, with their owners and leases."""
 
 from __future__ import annotations
 
@@ -61,11 +61,14 @@ store_option = click.option(
 
 
 RegistrySource = Path | tuple[StoreSpec, ...]
-"""The source of a registry: a running cluster's directory, or stores, of which the first that answers is used."""
+"""Where to read the registry from: a running cluster's directory, or a tuple of etcd stores.
+
+Of the stores, the first that answers is used.
+"""
 
 
 def find_registry_source(config_directory: Path | None, name: str | None) -> RegistrySource:
-    """Return the registry that the options mean.
+    """Return the cluster or the etcd stores whose registry the `-c` and `--cluster` options select.
 
     Raises:
         ConfigError: the configuration cannot be used.
@@ -76,7 +79,10 @@ def find_registry_source(config_directory: Path | None, name: str | None) -> Reg
 
 
 def _find_source_and_spec(config_directory: Path | None, name: str | None) -> tuple[RegistrySource, ClusterSpec | None]:
-    """Return the registry that the options mean, and the configuration if they name one; see `find_registry_source`."""
+    """Return the registry source that the options select, and the specification if `-c` was given.
+
+    See `find_registry_source`.
+    """
     if config_directory is None:
         try:
             return find_running_cluster(name), None
@@ -117,15 +123,15 @@ def list_(config_directory: Path | None, name: str | None, output: OutputOptions
 
 
 class _RegistryLister:
-    """Builds the listing of a registry, anew for each refresh."""
+    """Builds the output of `quaestor registry list`, reading the registry again at each refresh."""
 
     def __init__(self, source: RegistrySource, spec: ClusterSpec | None) -> None:
-        """Take the registry, and the configuration if the user has named one."""
+        """Store the registry's source, and the TLS settings of the configuration if one was named."""
         self._source = source
         self._tls = None if spec is None else collect_service_tls(spec)
 
     def build_listing(self) -> OutputListing[RegistryRow]:
-        """Return the registered services as they are now."""
+        """Read the registry, check each service's health, and return the output listing."""
         source = self._source
         contents = (
             fetch_registry_contents(source) if isinstance(source, Path) else asyncio.run(_read_store_contents(source))

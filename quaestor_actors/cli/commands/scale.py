@@ -28,7 +28,10 @@ class _MemberCount(click.IntRange):
     """The click type of an argument that is a number of members."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        """Parse the number. Refuse `+1`: it could mean one more, but would leave one member."""
+        """Parse a number of members, and reject one with a `+` sign.
+
+        `+1` could be meant as one more, but would leave one member.
+        """
         if str(value).startswith("+"):
             self.fail(f"{value!r} is not the number of members that the agent gets", param, ctx)
         return int(super().convert(value, param, ctx))

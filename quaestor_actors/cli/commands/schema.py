@@ -1,4 +1,4 @@
-"""`quaestor schema`: the JSON schema of a configuration file, with which editors complete and check it."""
+"""`quaestor schema`: print a configuration file's JSON schema, which editors use to complete and check it."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def schema(file: str) -> None:
 
 
 def build_configuration_schema(file: ConfigFile) -> JsonObject:
-    """Return the schema of a file."""
+    """Return the JSON schema of the cluster's or the load balancer's configuration file."""
     # Imported late: the package loads the validation library, which takes a tenth of a second.
     from quaestor_actors.config.keys.json_schema import build_json_schema
 

@@ -1,4 +1,4 @@
-"""`quaestor top`: watch the members and their use of the machine, members with problems first."""
+"""`quaestor top`: watch the members' CPU and memory use, with failing members first."""
 
 from __future__ import annotations
 

@@ -62,9 +62,12 @@ from quaestor_actors.operations.views.top import TopMeasurements, TopRow, build_
 from quaestor_actors.operations.waiting.goals import Goal, GoalProgress, build_goals, check_goals
 
 FAST_POLL_INTERVAL_S = 0.5
-"""The seconds until the second poll, between polls during a command, and between reads of a log."""
+"""The short poll interval in seconds, used where the screen must update quickly.
+
+It applies before the second poll, while a command is in progress, and between reads of a log.
+"""
 SLOW_POLL_THRESHOLD_S = 1.0
-"""The seconds after which an unanswered poll is reported, with its duration."""
+"""The seconds after which `top` reports that a poll is unanswered, and for how long."""
 MAX_LINE_BYTES = 4000
 """The maximum number of bytes that are shown of one log line."""
 
@@ -75,26 +78,29 @@ class _TextPage:
 
     title: str
     read: Callable[[], list[str]]
-    """The function that reads the lines. It is called in the background."""
+    """The function that reads the page's lines, which is called in the background."""
     appends_lines: bool
-    """Whether new lines are appended to the earlier lines; otherwise they replace them."""
+    """Whether newly read lines are appended to the page instead of replacing its lines."""
     period_s: float
     lines: list[str] = field(default_factory=list)
     dropped_lines: int = 0
-    """The number of lines that were dropped before `lines`."""
+    """The number of old lines that were dropped from the start of `lines`."""
     last_error: str = ""
     next_read_at: float = 0.0
-    """The time of the next read."""
+    """The monotonic time at which the page's lines are next read."""
     has_been_read: bool = False
     is_reading: bool = False
-    """Whether a read is in progress."""
+    """Whether the page's lines are being read in the background."""
 
 
 class TopTerminal:
-    """An interactive `quaestor top`. It polls the cluster in the background, so keys act at once."""
+    """The interactive screen of `quaestor top`.
+
+    It polls the cluster in the background, so keys act at once.
+    """
 
     def __init__(self, name: str | None, selectors: tuple[str, ...], output: OutputOptions, every_s: float) -> None:
-        """Poll the cluster for the first time.
+        """Set up the screen's state, and poll the cluster for the first time.
 
         Raises:
             NotRunningError: no such cluster runs, or it does not answer.
@@ -109,13 +115,16 @@ class TopTerminal:
         self._state = TopState(has_keyboard=self._keyboard.is_terminal)
         self._text_page: _TextPage | None = None
         self._command_label = ""
-        """The last command and its member, as the status message shows them."""
+        """The last command and the member it was sent to, as text for the status message."""
         self._goals: tuple[Goal, ...] = ()
-        """The goals of the last command, until they are reached or `DEFAULT_TIMEOUT_S` has passed."""
+        """The member states that the last command should lead to.
+
+        They are kept until they are reached or `DEFAULT_TIMEOUT_S` has passed.
+        """
         self._command_sent_at = 0.0
         self._last_error = ""
         self._poll_started_at: float | None = None
-        """The start time of the poll that is in progress; None if there is none."""
+        """The start time of the poll that is in progress, or None if there is none."""
         self._next_poll_at = 0.0
         self._on_poll_result(self._fetch_status())
         self._background = BackgroundRunner(self._keyboard.wake)
@@ -134,7 +143,10 @@ class TopTerminal:
     # Polling the members
 
     def _fetch_status(self) -> tuple[ClusterStatus, TopMeasurements]:
-        """Return the members and their measurements; only this host's if the others cannot be queried."""
+        """Fetch the cluster's status and the members' usage measurements.
+
+        Only this host's members are included if the other hosts cannot be queried.
+        """
         directory = find_running_cluster(self._cluster)
         problems: tuple[str, ...] = ()
         try:
@@ -167,7 +179,7 @@ class TopTerminal:
         self._listing = build_top_listing(self._status, self._latest_measurements, self._state.order)
 
     def _start_due_polls(self) -> float:
-        """Start the polls that are due, and return the seconds until the screen changes by itself."""
+        """Start the polls that are due, and return the seconds until the screen next needs an update."""
         now = time.monotonic()
         if self._poll_started_at is None and now >= self._next_poll_at:
             self._poll_started_at = now
@@ -249,7 +261,7 @@ class TopTerminal:
     # Texts about a member
 
     def _open_text_page(self) -> _TextPage | None:
-        """Return the text for the page that was just opened, or None if that page has no text."""
+        """Return the log or explanation page that was just opened, or None for any other page."""
         row = self._find_selected_row()
         if row is None or self._state.page not in {Page.LOG, Page.WHY}:
             return None
@@ -315,7 +327,7 @@ class TopTerminal:
 
 
 def _send_member_command(cluster: str, command: MemberCommand, member: str, host: str) -> tuple[Goal, ...]:
-    """Send a command to a member, and return the goals that show when it is done.
+    """Send a command to a member, and return the member states that show when it is complete.
 
     Raises:
         QuaestorError: the member did not get it, or its host did not answer.
@@ -333,7 +345,7 @@ def _send_member_command(cluster: str, command: MemberCommand, member: str, host
 
 
 def _read_new_log_lines(log: MemberLogReader) -> list[str]:
-    """Return the new lines of a log with their times, ready to be shown."""
+    """Return the new lines of a member's log, formatted with their times."""
     return [
         f"{NO_VALUE if at is None else format_clock_time(at):8} {_format_log_line(text)}"
         for at, text in log.read_new_lines()
@@ -346,7 +358,7 @@ def _format_log_line(text: bytes) -> str:
 
 
 def _explain_member(cluster: str, name: str, output: OutputOptions) -> list[str]:
-    """Return what `quaestor explain` shows of a member."""
+    """Return the lines that `quaestor explain` prints for a member."""
     # Only this page needs it.
     from quaestor_actors.operations.reports.explain import fetch_explanation
     from quaestor_actors.operations.views.explain import ActorExplanation, build_explain_listing

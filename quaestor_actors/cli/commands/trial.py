@@ -1,4 +1,4 @@
-"""`quaestor promote` and `quaestor abort`: decide on a configuration that is on trial."""
+"""`quaestor promote` and `quaestor abort`: accept or roll back a configuration that is on trial."""
 
 from __future__ import annotations
 

@@ -61,7 +61,7 @@ def _find_etcd_version() -> str | None:
 
 
 def build_version_listing() -> OutputListing[Component]:
-    """Return the versions: first quaestor, then Python, the libraries and etcd."""
+    """Return the output listing of the versions of quaestor, Python, the libraries and etcd."""
     first, *others = (Component(name=name, version=_read_package_version(package)) for name, package in _PACKAGES)
     python = Component(name="python", version=platform.python_version())
     parts = (first, python, *others, Component(name="etcd", version=_find_etcd_version()))

@@ -1,4 +1,4 @@
-"""`quaestor xds`: the clients that get their services by xDS, and what they have."""
+"""`quaestor xds`: show the xDS clients, and the configuration that each has received."""
 
 from __future__ import annotations
 
@@ -33,7 +33,10 @@ def xds(services: tuple[str, ...], name: str | None, output: OutputOptions) -> N
 
 
 def _find_xds_cluster(name: str | None) -> tuple[Path, ClusterStatus]:
-    """Return the cluster, or the standalone balancer beside it if only that balancer serves xDS."""
+    """Return the directory and status of the running cluster or standalone balancer that serves xDS.
+
+    The standalone balancer is chosen only if the cluster serves no xDS.
+    """
     directory = find_running_cluster(name)
     status = fetch_cluster_status(directory)
     if name is None and not list_xds_addresses(status) and (alone := find_standalone_balancer(directory)) is not None:

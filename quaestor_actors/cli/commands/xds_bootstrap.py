@@ -1,4 +1,4 @@
-"""`quaestor xds-bootstrap`: what gRPC's own clients, and Envoy, need to find the services."""
+"""`quaestor xds-bootstrap`: print the bootstrap file that gRPC clients and Envoy need to find services by xDS."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ XDS_EXAMPLE = "xds: {port: 18000}"
 
 
 def _make_absolute(_context: click.Context, _parameter: click.Parameter, name: str | None) -> str | None:
-    """Return the absolute path of a file. Its links stay, as they may point at a renewed file later."""
+    """Make a file option's path absolute without resolving links, which may later point at a renewed file."""
     return None if name is None else make_absolute(name)
 
 
@@ -138,7 +138,7 @@ def xds_bootstrap(
 
 
 def _warn_about_missing_tls_files(spec: ClusterSpec, own: ClientTls) -> None:
-    """Warn on standard error about the TLS files that clients of the services are missing."""
+    """Warn if the bootstrap has no client certificate or CA file that the services' clients will need."""
     mutual_tls_agents = [
         agent.agent_type for agent in list_tls_agents(spec) if agent.tls.client_certificate is not None
     ]
@@ -167,7 +167,7 @@ def _find_system_roots() -> str | None:
 
 
 def _require_xds_specs(reading: ConfigurationReading) -> tuple[BalancerSpec, XdsSpec]:
-    """Return the specifications of the balancer and of its control plane.
+    """Return the specifications of the balancer and of its xDS control plane.
 
     Raises:
         ConfigError: the configuration lacks one of them.

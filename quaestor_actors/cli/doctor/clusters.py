@@ -1,4 +1,4 @@
-"""Problems with clusters of this user that run, or have run, on this machine."""
+"""The checks of `quaestor doctor` for this user's running and stopped clusters on this machine."""
 
 from __future__ import annotations
 
@@ -39,9 +39,12 @@ from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.secret_file import UNCHECKED_RULES, load_secret
 
 _FAILING_STATES = frozenset({MemberState.FAILED, MemberState.BACKING_OFF, MemberState.DEGRADED})
-"""The states of members that need help. Others change by themselves, or were asked for."""
+"""The member states that `quaestor doctor` reports as failing.
+
+Other states change by themselves, or were requested.
+"""
 _DESCRIPTOR_ALERT_SHARE = 0.9
-"""The share of its descriptor limit from which a process is reported."""
+"""The fraction of its file descriptor limit at which a process is reported as a finding."""
 
 
 def check_clusters(base: Path) -> Iterator[Finding]:
@@ -236,7 +239,10 @@ def _check_failing_members(directory: Path, tree: TreeView) -> Iterator[Finding]
 
 
 def _check_suspended_members(tree: TreeView) -> Iterator[Finding]:
-    """Yield a finding for each suspended member. The kernel accepts its connections, so TCP checks pass."""
+    """Yield a finding for each member that is suspended by SIGSTOP.
+
+    The kernel still accepts its connections, so TCP checks pass.
+    """
     for member in tree.members:
         if member.pid is not None and is_stopped(member.pid):
             yield Finding(

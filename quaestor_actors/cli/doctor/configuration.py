@@ -44,7 +44,7 @@ BALANCER_LABEL = "the balancer"
 
 
 def check_configuration(spec: ClusterSpec, base: Path) -> Iterator[Finding]:
-    """Yield the problems that a cluster with this specification has or would have."""
+    """Yield a finding for each problem that a cluster with this specification has or would have here."""
     directory = base / spec.name
     yield from _check_ports(spec, directory)
     if spec.has_other_hosts:
@@ -82,7 +82,7 @@ def _check_etcds(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
 
 
 def _check_successor_risks(spec: ClusterSpec) -> Iterator[Finding]:
-    """Yield a finding for each database or queue that may get a second process."""
+    """Yield a finding for each database or queue agent whose old and new process could run at once."""
     for agent in spec.agents:
         if (risk := describe_successor_risk(agent)) is not None:
             what, remedy = risk
@@ -132,7 +132,7 @@ def _check_ports(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
 
 
 def _list_listening_ports(spec: ClusterSpec) -> list[tuple[str, str, int]]:
-    """Return the owner, the host name and the number of each port on which a cluster will listen."""
+    """Return the owner, host name and port number of each port on which a cluster will listen."""
     wanted = [
         (name, agent.host_name, agent.ports[number - 1])
         for agent in spec.agents
@@ -153,7 +153,10 @@ def _list_listening_ports(spec: ClusterSpec) -> list[tuple[str, str, int]]:
 
 
 def _check_cookie(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
-    """Yield the reason if the cookie of several hosts is unusable; reading the configuration has checked its file."""
+    """Yield a finding if the cookie that several hosts share cannot be loaded.
+
+    Reading the configuration has already checked its file.
+    """
     endpoint = build_host_endpoint(spec)
     # Reading the cookie removes it from the environment; --watch reads it again.
     digits = os.environ.get(COOKIE_VARIABLE)
@@ -199,7 +202,7 @@ def _check_secret_files(spec: ClusterSpec) -> Iterator[Finding]:
 
 
 def _list_secret_files(spec: ClusterSpec) -> Iterator[tuple[str | None, str, SecretFileRules]]:
-    """Yield the paths of files with secrets, each with its purpose and its rules."""
+    """Yield the path, purpose and permission rules of each configured file that holds a secret."""
     if spec.balancer is not None:
         # A certificate without a key beside it has the key in its own file.
         yield spec.balancer.private_key_file or spec.balancer.certificate, "the balancer's key", PRIVATE_KEY_RULES
@@ -245,7 +248,7 @@ def _check_receivers(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
 
 
 def _check_certificates(spec: ClusterSpec) -> Iterator[Finding]:
-    """Yield the certificates of this cluster that have expired, will soon, or are not valid yet."""
+    """Yield a finding for each of the cluster's certificates that is expired, expires soon, or is not yet valid."""
     for certificate, key in list_certificates(spec):
         if (times := read_validity(certificate, key)) is None:
             continue

@@ -1,4 +1,4 @@
-"""Problems with an etcd, found by HTTP: servers that do not answer, clocks, old versions, an even number of members."""
+"""Checks an etcd over HTTP for unreachable servers, clock skew, old versions and an even member count."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from quaestor_actors.errors import OperationError
 ANSWER_TIMEOUT_S = 2.0
 MAX_ANSWER_BYTES = 100_000
 HTTP_DATE_PRECISION_S = 1.0
-"""The precision of the `Date` in an HTTP answer."""
+"""The precision, in seconds, of the `Date` header of an HTTP response."""
 
 
 class _Voter(NamedTuple):
@@ -29,11 +29,11 @@ class _Voter(NamedTuple):
 
 
 def check_etcd_endpoints(endpoints: Sequence[tuple[str, int]], tls: ClientTls | None) -> Iterator[Finding]:
-    """Yield the problems of an etcd.
+    """Query each server of an etcd over HTTP, and yield a finding for each problem.
 
     Args:
         endpoints: host and port of its servers.
-        tls: the files for the connection; None: plain text.
+        tls: the files for the connection, or None for plain text.
     """
     versions: dict[str, list[str]] = {}
     voters: list[_Voter] = []
@@ -101,7 +101,10 @@ def _build_even_count_finding(voters: int, *, where: str) -> Finding:
 
 
 def _fetch_time_and_version(connection: http.client.HTTPConnection) -> tuple[float | None, str]:
-    """Return the clock and the version of a server, from an HTTP answer; the version is "" if the answer has none."""
+    """Return an etcd server's current time and version, from its HTTP response to `/version`.
+
+    The version is empty if the response has none.
+    """
     connection.request("GET", "/version")
     answer = connection.getresponse()
     date, body = answer.getheader("Date"), answer.read(MAX_ANSWER_BYTES)
@@ -117,7 +120,7 @@ def _fetch_time_and_version(connection: http.client.HTTPConnection) -> tuple[flo
 
 
 def _list_voters(connection: http.client.HTTPConnection) -> list[_Voter]:
-    """Return the members of etcd that vote; none: this version does not say so by HTTP."""
+    """Return etcd's voting members, or an empty list if its version does not list them over HTTP."""
     try:
         connection.request("POST", "/v3/cluster/member/list", body="{}")
         body = connection.getresponse().read(MAX_ANSWER_BYTES)

@@ -1,4 +1,4 @@
-"""Which etcd runs in each data directory of this machine, whether it can start again, and how to get a better one."""
+"""Checks which etcd binary serves each data directory here, whether it can restart, and how to upgrade it."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from quaestor_actors.util.etcd_program import find_any_etcd
 
 
 def check_etcd_programs(spec: ClusterSpec | None) -> Iterator[Finding | str]:
-    """Yield problems, and remarks that are not problems, about the etcds of groups and of a configuration."""
+    """Yield findings and informational remarks about the etcd binaries of groups and of a configuration."""
     search_path = os.environ.get("PATH", os.defpath)
     if find_any_etcd(search_path=search_path) is None and has_etcd_client():
         yield f"this machine has no etcd in PATH: {advise_installation(platform.machine())}"

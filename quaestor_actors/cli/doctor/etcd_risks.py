@@ -1,4 +1,4 @@
-"""Risks of an etcd that works: it is open to a network, or its database is about to be full."""
+"""Checks whether a working etcd is exposed to a network, or its database is nearly full."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ TIMEOUT_S = 60.0
 def find_risks(
     store: StoreSpec, rules: SpaceRules | None, *, configured_addresses: Sequence[str] = ()
 ) -> Iterator[Finding]:
-    """Ask an etcd, and yield its risks.
+    """Query an etcd, and yield findings if it is exposed to a network or is running out of space.
 
     Args:
         store: the etcd.
-        rules: for its space; None: that is not checked.
+        rules: the rules for its database space, or None to skip that check.
         configured_addresses: the addresses that are open by the configuration; they count if none is observed.
     """
     where = ", ".join(starmap(join_address, store.endpoints))
@@ -48,7 +48,7 @@ def find_risks(
 
 
 def describe_open_addresses(addresses: Sequence[str]) -> Iterator[Finding]:
-    """Yield the problem if an etcd is open at some addresses."""
+    """Yield a finding if there are addresses at which an etcd is exposed to a network."""
     if addresses:
         yield Finding(
             check="etcd",
@@ -60,7 +60,7 @@ def describe_open_addresses(addresses: Sequence[str]) -> Iterator[Finding]:
 
 
 def describe_space(space: DatabaseSpace | None, shortage: tuple[str, str] | None, *, where: str) -> Iterator[Finding]:
-    """Yield the problem if the database of an etcd is full, or nearly."""
+    """Yield a finding if an etcd's database is full or nearly full."""
     if space is not None and shortage is not None:
         severity = Severity.ERROR if space.has_alarm else Severity.WARNING
         yield Finding(check="etcd", severity=severity, what=shortage[0], where=where, remedy=shortage[1])

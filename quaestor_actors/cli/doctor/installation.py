@@ -1,4 +1,4 @@
-"""Problems with the installed package and its libraries."""
+"""The checks of `quaestor doctor` for the installed package and its libraries."""
 
 from __future__ import annotations
 
@@ -17,11 +17,14 @@ _REQUIRED_VERSION_PATTERNS = (
     ("grpcio", r"GRPC_GENERATED_VERSION = '(\d+)\.(\d+)\.(\d+)"),
     ("protobuf", r"Domain\.PUBLIC,\s+(\d+),\s+(\d+),\s+(\d+),"),
 )
-"""The packages, each with the pattern that finds its required version in the generated code."""
+"""Pairs of a library and the pattern that finds its minimum version in the generated gRPC code."""
 
 
 def check_installation() -> Iterator[Finding]:
-    """Yield the libraries that are too old for the generated code, which would refuse to be imported."""
+    """Yield a finding for each library that is too old for the generated gRPC code.
+
+    That code would refuse to be imported.
+    """
     rpc = Path(quaestor_actors.__file__).parent / "rpc"
     for package, pattern in _REQUIRED_VERSION_PATTERNS:
         for file in sorted(rpc.glob("*_pb2*.py")):

@@ -1,4 +1,4 @@
-"""Problems with the groups that services of this user have joined on this machine."""
+"""The checks of `quaestor doctor` for the groups that this user's services have joined on this machine."""
 
 from __future__ import annotations
 
@@ -98,7 +98,10 @@ def check_groups(groups: Sequence[GroupView]) -> Iterator[Finding]:
 
 
 def check_machine_names(groups: Sequence[GroupView]) -> Iterator[Finding]:
-    """Yield a finding for each name that two machines share, as people would confuse their members."""
+    """Yield a finding for each host name that several machines share.
+
+    People would confuse the members of these machines.
+    """
     boots: dict[str, dict[str, str]] = {}
     for group in groups:
         for peer in group.peers:
@@ -116,7 +119,10 @@ def check_machine_names(groups: Sequence[GroupView]) -> Iterator[Finding]:
 
 
 def _check_store(store_document: StoreSnapshot) -> Iterator[Finding]:
-    """Yield the problems of an etcd. If the daemon reports that it does not answer, it is not queried."""
+    """Yield the findings for an etcd that the peers daemon uses.
+
+    The etcd is not queried if the daemon reports that it does not answer.
+    """
     if store_document["is_own"]:
         yield from check_built_in_etcd(parse_store(store_document))
     elif store_document["trouble"]:
@@ -144,7 +150,7 @@ def _check_store(store_document: StoreSnapshot) -> Iterator[Finding]:
 
 
 def check_built_in_etcd(store: StoreView) -> Iterator[Finding]:
-    """Yield the problems of an etcd that the peers daemon keeps, alone or with other hosts."""
+    """Yield the findings for an etcd that the peers daemon runs itself, alone or with other hosts."""
     count, missing = (
         len(store.hosts),
         format_address_list(each.address for each in store.lost_hosts) if store.lost_hosts else "",

@@ -1,4 +1,4 @@
-"""Problems of the clients that get their services by xDS: they reject something, or ask for what nobody serves."""
+"""The checks of `quaestor doctor` for xDS clients that reject a resource or ask for an unserved service."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ from quaestor_actors.operations.queries.hosts import ask_root
 
 
 def check_xds(directory: Path) -> Iterator[Finding]:
-    """Yield the problems of the xDS clients of a local cluster whose root answers and that serves xDS."""
+    """Ask a running local cluster for its xDS clients, and yield the findings about them.
+
+    The cluster must serve xDS, and its root must answer.
+    """
     try:
         reply = ask_root(directory, lambda request_id: XdsClientsRequest(request_id=request_id), XdsClientsReply)
     except NotRunningError as error:
@@ -31,7 +34,10 @@ def check_xds(directory: Path) -> Iterator[Finding]:
 
 
 def check_xds_clients(clients: Iterable[XdsClientView], cluster: str) -> Iterator[Finding]:
-    """Yield one problem for each rejected resource and its reason, and for each service without a location."""
+    """Yield a finding for each resource that xDS clients reject, and each requested service without a location.
+
+    A resource gets one finding for each reason of rejection.
+    """
     found: dict[tuple[Severity, str, str], list[str]] = {}
     for client in clients:
         for each in client.rejections:

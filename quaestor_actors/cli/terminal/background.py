@@ -13,10 +13,10 @@ T = TypeVar("T")
 
 
 class BackgroundRunner:
-    """Calls functions in threads of their own, and passes their results on in the thread that owns this object."""
+    """Runs functions in background threads, and calls their result callbacks in the owner's thread."""
 
     def __init__(self, wake: Callable[[], None]) -> None:
-        """Take `wake`, which another thread calls whenever there is a result to deliver."""
+        """Store the `wake` callback, which a background thread calls whenever a result is ready."""
         self._wake = wake
         self._pending_callbacks: SimpleQueue[Callable[[], None]] = SimpleQueue()
 

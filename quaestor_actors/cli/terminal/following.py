@@ -1,4 +1,4 @@
-"""Waits until the members of a command have reached their goals, or can no longer reach them."""
+"""Waits, showing progress, until the members that a command changes reach their desired states or fail."""
 
 from __future__ import annotations
 
@@ -30,9 +30,9 @@ from quaestor_actors.transport.running_clusters import find_orphans_of_cluster
 from quaestor_actors.util.backoff import grow_delay
 
 DEFAULT_TIMEOUT_S = 60.0
-"""The default number of seconds that a command waits for its members to reach their goals."""
+"""The default number of seconds that a command waits for members to reach their desired states."""
 CLUSTER_RESTART_GRACE_S = 5.0
-"""The seconds within which a service manager restarts a cluster that has stopped."""
+"""The seconds to wait for a service manager to restart a cluster that has stopped."""
 
 
 def create_stderr_progress() -> ProgressReporter:
@@ -48,12 +48,14 @@ def wait_for_change(
     timeout_s: float | None,
     on_goal_reached: Callable[[GoalState], None] | None = None,
 ) -> None:
-    """Wait until a change is complete. Ctrl+C stops the waiting, but the cluster continues the change.
+    """Wait until a requested change is complete, showing its progress.
+
+    Ctrl+C stops the waiting, but the cluster continues the change.
 
     Args:
         change: the change that the cluster has accepted.
         cluster: its name.
-        timeout_s: None: no limit.
+        timeout_s: the seconds to wait, or None for no limit.
         on_goal_reached: called once for each goal that has been reached.
 
     Raises:
@@ -119,7 +121,7 @@ def _poll_until_done(
 
 
 def _try_fetch_hosts(change: RequestedChange, cluster: str, progress: ProgressReporter) -> dict[str, HostView]:
-    """Return the hosts that a change affects; empty if the cluster does not answer at the moment."""
+    """Return the hosts that a change affects, or an empty dictionary if the cluster does not answer now."""
     try:
         return fetch_affected_hosts(find_running_cluster(cluster), has_others=change.names_hosts)
     except NotRunningError as error:

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Any
 
 KEY_SEQUENCE_TIMEOUT_S = 0.02
-"""The seconds within which further input belongs to the preceding character or escape.
+"""The seconds to wait for more input that belongs to the same key sequence or pasted text.
 
 A serial line needs 1 ms between two characters, and a user far more.
 """
@@ -46,7 +46,7 @@ def parse_keys(text: str, read_more: Callable[[], str]) -> tuple[list[str], str]
 
     Args:
         text: what has come.
-        read_more: waits for a moment, and returns what has come meanwhile; empty: nothing.
+        read_more: waits for a moment, and returns what has come meanwhile, which may be empty.
     """
     while _may_be_incomplete(text) and (added := read_more()):
         text += added
@@ -59,7 +59,7 @@ def parse_keys(text: str, read_more: Callable[[], str]) -> tuple[list[str], str]
 
 
 def _may_be_incomplete(text: str) -> bool:
-    """Return whether the last key may be the beginning of a longer one, or of a pasted text."""
+    """Return whether the input's last key may be the start of an escape sequence or of pasted text."""
     end = text[-_MAX_KEY_LENGTH:]
     last = _KEY_PATTERN.findall(end)[-1]
     # A key that is held down comes again and again.
@@ -68,7 +68,9 @@ def _may_be_incomplete(text: str) -> bool:
 
 
 class Keyboard:
-    """The keys of standard input: read at once and not echoed. Ctrl+C still interrupts.
+    """Reads single key presses from standard input, without line buffering or echo.
+
+    Ctrl+C still interrupts.
 
     If standard input is no terminal there are no keys.
     """
@@ -83,7 +85,7 @@ class Keyboard:
         os.set_blocking(self._wake_write_fd, False)
 
     def begin(self) -> None:
-        """Switch the terminal to single keys, and watch for changes of its size."""
+        """Switch the terminal to unbuffered key input, and watch for changes of its size."""
         self._previous_resize_handler = signal.signal(signal.SIGWINCH, lambda *_: self.wake())
         if self.is_terminal:
             self._saved_attributes = termios.tcgetattr(self._input_fd)
@@ -104,7 +106,7 @@ class Keyboard:
             os.write(self._wake_write_fd, b"!")
 
     def wait(self, timeout_s: float) -> list[str]:
-        """Return the next keys; none after `timeout_s`, a change of the terminal's size, or `wake`.
+        """Wait for key presses and return them, or an empty list after a timeout, a resize or `wake`.
 
         Raises:
             SystemExit: the terminal was closed.

@@ -1,4 +1,4 @@
-"""The options of every listing: its format, its colours, and whether it is refreshed."""
+"""The command-line options for the output of every listing: format, colours and `--watch`."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ LEGACY_TABLE_NAME = "text"
 
 
 class OutputFormatType(click.Choice):  # type: ignore[type-arg]  # generic only in newer releases of click
-    """The click type of `-o`: the output formats, and the previous name of `table`."""
+    """The click type of `-o`, which accepts the output formats and the legacy name of `table`."""
 
     def __init__(self, *forms: OutputFormat) -> None:
         super().__init__([form.value for form in forms], case_sensitive=False)
@@ -75,7 +75,7 @@ def add_output_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def add_static_output_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the output options without --watch, for a command whose list is static or that watches itself."""
+    """Add the output options except --watch, for a command that prints once or refreshes by itself."""
     return _add_format_options(_pass_output_options(command))
 
 

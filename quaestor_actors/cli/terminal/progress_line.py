@@ -1,4 +1,4 @@
-"""The progress of a command that waits: on a terminal one line that is updated, elsewhere a line for each change."""
+"""Shows a waiting command's progress, as one updated line on a terminal or one line per change elsewhere."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class ProgressReporter:
     """Reports progress on standard error."""
 
     def __init__(self, stream: TextIO, *, updates_in_place: bool) -> None:
-        """Report to a stream; `updates_in_place`: it is a terminal on which the line can be replaced."""
+        """Store the output stream, and whether it is a terminal on which the line can be overwritten."""
         self._stream = stream
         self._updates_in_place = updates_in_place
         self._last_change = ""
@@ -26,7 +26,7 @@ class ProgressReporter:
 
         Args:
             change: gets a line of its own whenever it differs from the last one.
-            left_s: the time until the command gives up; None: it never does.
+            left_s: the time until the command gives up, or None if it never does.
             next_step: what happens next, and when. This and the time left change all the time.
         """
         if self._updates_in_place:
@@ -42,7 +42,7 @@ class ProgressReporter:
         self._last_change = change
 
     def clear(self) -> None:
-        """Clear the line, so that other output can follow."""
+        """Erase the progress line, so that other output can follow."""
         if self._is_dirty:
             self._is_dirty = False
             self._write(_CLEAR_LINE)

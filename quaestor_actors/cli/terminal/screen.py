@@ -1,4 +1,4 @@
-"""The terminal of a command: its size and colours, and drawing in place."""
+"""Detects a terminal's size and colour support, and draws full-screen frames in place."""
 
 from __future__ import annotations
 
@@ -49,13 +49,16 @@ class Screen:
 
     is_terminal: bool
     width: int | None
-    """The width in terminal cells; None if nothing is cut."""
+    """The terminal's width in cells, or None if the stream is not a terminal and lines are not truncated."""
     height: int | None
     has_colours: bool
 
 
 def inspect_screen(stream: TextIO, colour: ColourChoice, environ: Mapping[str, str]) -> Screen:
-    """Return the current properties of a stream; the size of a terminal may change at any time."""
+    """Return a stream's current terminal size and colour support.
+
+    The size of a terminal may change at any time.
+    """
     is_terminal = stream.isatty()
     size = _read_terminal_size(stream) if is_terminal else None
     is_dumb = environ.get("TERM", "dumb") == "dumb"
@@ -75,7 +78,9 @@ def _read_terminal_size(stream: TextIO) -> os.terminal_size:
 
 
 class Canvas:
-    """A terminal on which each frame replaces the last one; at the end, the last frame stays on the first screen.
+    """A full-screen terminal display on which each frame replaces the previous one.
+
+    At the end, the last frame stays on the main screen.
 
     The terminal is as before after any end of the program that Python sees, and while the user has stopped it (Ctrl+Z).
     """
@@ -94,12 +99,18 @@ class Canvas:
         self._previous_handlers: dict[int, Any] = {}
 
     def show(self, lines: Sequence[str], *, render_final_text: Callable[[], str]) -> None:
-        """Replace the frame by lines that fill the terminal. On exit, the final text replaces them."""
+        """Draw lines that fill the whole terminal as the new frame.
+
+        On exit, the result of `render_final_text` replaces them.
+        """
         # Clearing after a line that fills the terminal would erase its last character.
         self._draw(_CURSOR_HOME + "\n".join(_CLEAR_LINE + line for line in lines), render_final_text)
 
     def draw(self, text: str, *, height: int, heading: str = "") -> None:
-        """Replace the frame. Lines that do not fit the height are left out; the heading does not stay at the end."""
+        """Draw a text below an optional heading as the new frame, leaving out lines that do not fit.
+
+        On exit, the text stays on the screen without the heading.
+        """
         lines = [*([heading, ""] if heading else []), *text.split("\n")]
         if len(lines) > height:
             lines = [*lines[: height - 1], f"({len(lines) - height + 1} more lines)"]

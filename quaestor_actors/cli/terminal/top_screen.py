@@ -1,4 +1,4 @@
-"""The screen of `quaestor top` in a terminal: key handling and rendering. Pure functions."""
+"""Pure functions for the key handling and rendering of the interactive `quaestor top` screen."""
 
 from __future__ import annotations
 
@@ -42,9 +42,9 @@ LOAD   what the balancer knows: 0 idle, 1 full
 """
 
 MIN_TABLE_ROWS = 5
-"""The number of table rows for which the lines above and below the table give way."""
+"""The minimum number of table rows to show, for which the header and footer are shortened if needed."""
 MAX_FOOTER_LINES = 3
-"""The maximum number of lines for a command's outcome, or for a reason that the table cuts."""
+"""The maximum height of the footer, which shows a command's outcome or a member's full reason."""
 
 _ADVICE_TITLE = "what to do"
 _INVERSE, _NORMAL = "\x1b[7m", "\x1b[0m"
@@ -69,13 +69,13 @@ _HINT_DROP_ORDER = (
 
 
 class Page(StrEnum):
-    """The pages that can fill the screen."""
+    """The pages that `quaestor top` can display."""
 
     MEMBERS = "members"
     LOG = "log"
-    """The last output of the selected member."""
+    """The page with the latest output of the selected member."""
     WHY = "why"
-    """The output of `quaestor explain` for the selected member."""
+    """The page with the output of `quaestor explain` for the selected member."""
     HELP = "help"
 
 
@@ -85,15 +85,15 @@ class KeyEffect(StrEnum):
     NOTHING = "nothing"
     QUIT = "end"
     COMMAND = "command"
-    """Send `TopState.pending_command` to `TopState.selected_member`."""
+    """The effect of sending `TopState.pending_command` to `TopState.selected_member`."""
 
 
 class TextRow(NamedTuple):
-    """A row of a text whose long lines are wrapped."""
+    """One screen row of a text whose long lines are wrapped."""
 
     line: int
     part: int
-    """The index of this row within its line; 0 for the first row."""
+    """The index of this row among the rows of its wrapped line, starting at 0."""
     text: str
 
 
@@ -103,16 +103,16 @@ class TopState:
 
     order: SortBy = SortBy.WRONG
     selected_member: str | None = None
-    """The name of the selected member, as an operator writes it; None: the first member."""
+    """The name of the selected member, such as `Worker/2@a3`, or None for the first member."""
     page: Page = Page.MEMBERS
     scroll_position: tuple[int, int] | None = None
-    """The line and the part at the top of a text page; None: the page follows the end of the text."""
+    """The line number and wrap index of a text page's top row, or None to follow the end of the text."""
     pending_command: MemberCommand | None = None
     """The command that the user has chosen and is asked to confirm."""
     message: str = ""
     """The progress or the outcome of the last command."""
     is_message_final: bool = True
-    """Whether the message will no longer change, so that the next key removes it."""
+    """Whether the status message will no longer change, so that the next key press removes it."""
     has_keyboard: bool = True
     """Whether standard input is a terminal."""
 
@@ -124,23 +124,26 @@ class Viewport:
     members: Sequence[str]
     """The names of the members, in the order in which they are shown."""
     rows: Sequence[TextRow] = ()
-    """The rows of the text, if the page shows a text."""
+    """The wrapped rows of the log or explanation, if the page shows one."""
     page_size: int = 1
     """The number of members or rows that fit on the screen."""
 
 
 def format_row_name(row: TopRow) -> str:
-    """Return the name of a member as an operator writes it."""
+    """Return the member name of a table row as an operator types it, such as `Worker/2@a3`."""
     return qualify_with_host(row.member.member, row.host)
 
 
 def resolve_selection(state: TopState, members: Sequence[str]) -> str | None:
-    """Return the selected member, or the first one if that is gone; None: there are no members."""
+    """Return the selected member, or the first member if it is gone, or None if there are no members."""
     return state.selected_member if state.selected_member in members else next(iter(members), None)
 
 
 def handle_key(state: TopState, key: str, viewport: Viewport) -> tuple[TopState, KeyEffect]:
-    """Return the new state and the effect of a key, which is a character or a name such as `page up`."""
+    """Return the new UI state and the effect of a key press.
+
+    The key is a character or a name such as `page up`.
+    """
     if state.is_message_final:
         state = replace(state, message="")
     if state.pending_command is not None:
@@ -180,7 +183,7 @@ def _handle_member_key(state: TopState, key: str, viewport: Viewport) -> TopStat
 
 
 def _compute_step(key: str, viewport: Viewport) -> int:
-    """Return by how many rows a key moves the selection or the text; 0 for any other key."""
+    """Return the number of rows by which a key moves the selection or scrolls the text, or 0."""
     everything = len(viewport.members) + len(viewport.rows)
     return (
         _LINE_KEYS.get(key, 0)
@@ -204,7 +207,10 @@ def find_top_row(state: TopState, viewport: Viewport) -> int:
 
 
 def wrap_text_rows(lines: Sequence[str], width: int, *, first: int = 0) -> list[TextRow]:
-    """Return the rows of a text; `first` is the number of its first line, if there were lines before that."""
+    """Wrap lines to a width, and return the resulting screen rows.
+
+    `first` is the number of the first line, if there were lines before it.
+    """
     return [
         TextRow(number, part, text)
         for number, line in enumerate(lines, start=first)
@@ -213,12 +219,15 @@ def wrap_text_rows(lines: Sequence[str], width: int, *, first: int = 0) -> list[
 
 
 def compute_members_page_size(height: int) -> int:
-    """Return how far a page key moves among the members."""
+    """Return the number of rows by which Page Up and Page Down move in the list of members."""
     return max(1, height - MIN_TABLE_ROWS)
 
 
 def compute_text_page_size(height: int) -> int:
-    """Return how many text rows fit beside the title, an empty line, the message and the key hints."""
+    """Return how many rows of a log or explanation fit on a screen of this height.
+
+    The title, an empty line, the message and the key hints take the other rows.
+    """
     return max(1, height - 4)
 
 
@@ -249,7 +258,9 @@ def render_members_page(
     has_colours: bool,
     is_wide: bool = False,
 ) -> list[str]:
-    """Return the lines of the members page. They fill the screen, and the last one has the key hints.
+    """Render the page with the table of members as lines that fill the screen.
+
+    The last line has the key hints.
 
     With `is_wide` all columns are there, and the terminal's edge cuts them.
     """
@@ -284,19 +295,22 @@ def render_members_page(
 
 
 def _format_full_reason(row: TopRow, now: float, width: int) -> list[str]:
-    """Return a member's state and full reason, which the table has cut."""
+    """Return footer lines with a member's state and full reason, for when the table has truncated it."""
     return _wrap_footer(
         f"{format_row_name(row)} {format_state(row.state)} for {format_duration(now - row.since)}: {row.reason}", width
     )
 
 
 def _wrap_footer(text: str, width: int) -> list[str]:
-    """Wrap a text, and return at most `MAX_FOOTER_LINES` lines of it; none if it is empty."""
+    """Wrap a text into at most `MAX_FOOTER_LINES` footer lines.
+
+    An empty text gives no lines.
+    """
     return [truncate(line, width) for line in wrap(escape_unprintable(text), width)][:MAX_FOOTER_LINES]
 
 
 def render_text_page(title: str, state: TopState, viewport: Viewport, *, width: int, height: int) -> list[str]:
-    """Return the lines of a screen with a text about a member."""
+    """Render the page with a member's log or explanation as lines that fill the screen."""
     first = find_top_row(state, viewport)
     rows = [row.text for row in viewport.rows[first : first + viewport.page_size]]
     return _fill_screen(
@@ -318,7 +332,7 @@ def move_advice_to_top(lines: list[str]) -> list[str]:
 
 
 def render_help_page(state: TopState, *, width: int, height: int) -> list[str]:
-    """Return the lines of a screen with all keys, and what the columns mean."""
+    """Render the help page, which explains all keys and columns, as lines that fill the screen."""
     return _fill_screen(
         [truncate(line, width) for line in HELP.splitlines()], [render_bottom_line(state, width)], height
     )

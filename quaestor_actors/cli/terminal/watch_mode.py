@@ -21,7 +21,7 @@ ListingFetcher = Callable[[], OutputListing[Any]]
 def watch(
     fetch_listing: ListingFetcher, form: OutputFormat, *, interval_s: float, screen: Callable[[], Screen]
 ) -> NoReturn:
-    """Show a list at each interval: in place on a terminal, elsewhere one list below the other.
+    """Print a listing repeatedly, redrawing it in place on a terminal and appending it elsewhere.
 
     Args:
         fetch_listing: returns the list.
@@ -99,7 +99,10 @@ def _append_remarks(text: str, listing: OutputListing[Any], width: int | None) -
 
 
 def _add_separator(text: str, form: OutputFormat) -> str:
-    """Separate a listing from the next: with the time for people, an empty line for tables, else nothing."""
+    """Add a separator to a repeated listing: a timestamp for tables, and an empty line for TSV.
+
+    Other formats get none.
+    """
     if form.is_for_people:
         return f"{datetime.now().astimezone().isoformat(timespec='seconds')}\n{text}\n"
     return f"{text}\n" if form is OutputFormat.TSV else text

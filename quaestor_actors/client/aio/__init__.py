@@ -1,4 +1,4 @@
-"""The client library for asyncio: the names of `quaestor_actors.client`, as coroutines."""
+"""The asyncio version of the client library `quaestor_actors.client`."""
 
 from quaestor_actors.client.aio.balanced_channel import balanced_channel
 from quaestor_actors.client.aio.balancers import Balancers

@@ -66,7 +66,10 @@ def balanced_channel(  # noqa: PLR0913 - those of gRPC's channels, and a few of 
 
 
 class _BalancedChannel(grpc.aio.Channel):
-    """A channel whose calls start on `_entry_channel`, which never connects. Interceptors send them to locations."""
+    """An asyncio gRPC channel whose interceptors send each call to a location of the service.
+
+    Calls start on `_entry_channel`, which never connects.
+    """
 
     def __init__(self, caller: AsyncCaller, interceptors: Sequence[grpc.aio.ClientInterceptor]) -> None:
         self._router = caller.router
@@ -125,14 +128,14 @@ class _BalancedChannel(grpc.aio.Channel):
 
 
 class _LiveCalls:
-    """The calls of a channel that somebody still refers to."""
+    """Holds weak references to a channel's calls, so that closing the channel can cancel them."""
 
     def __init__(self) -> None:
         self.started_calls = WeakSet[grpc.aio.Call]()
         self.is_closed = False
 
     async def close(self, grace_s: float | None) -> None:
-        """Refuse new calls, and cancel those that still run after this time."""
+        """Refuse new calls, and cancel the calls that are still running after the grace period."""
         self.is_closed = True
         ends = [_make_done_future(call) for call in self.started_calls if grace_s and not call.done()]
         if ends:
@@ -148,7 +151,7 @@ def _make_done_future(call: grpc.aio.Call) -> asyncio.Future[None]:
 
 
 class _BalancedMethod:
-    """The callable for a method of any kind, like gRPC's multi-callable."""
+    """The callable for a unary or streaming method of a balanced channel, like gRPC's multi-callable."""
 
     def __init__(
         self, calls: _LiveCalls, entry_method: Any, kind: str, serializers: tuple[Any, ...], named: dict[str, Any]
@@ -175,7 +178,10 @@ class _BalancedMethod:
         return call
 
     def bind(self, channel: grpc.aio.Channel, name: str | bytes) -> Any:
-        """Return gRPC's own callable on a channel, by the name that the interceptors have passed on."""
+        """Return gRPC's own callable for the named method on a location's channel.
+
+        The name is the one that the interceptors have passed on.
+        """
         text = name.decode() if isinstance(name, bytes) else name
         return getattr(channel, self._kind)(text, *self._serializers, **self._keyword_arguments)
 
@@ -195,10 +201,13 @@ def _compute_remaining_s(deadline: float | None) -> float | None:
 
 
 class AsyncCaller:
-    """Makes the calls at the locations that the router chooses."""
+    """Makes asyncio calls at the locations that the router chooses, with retries."""
 
     def __init__(self, router: Router[grpc.aio.Channel], balancers: Balancers, *, max_tries: int) -> None:
-        """Take the router, the balancers, and the limit on tries for calls without a stream of requests."""
+        """Store the router, the balancers, and the maximum number of tries of a call.
+
+        The maximum applies to calls without a stream of requests.
+        """
         self.router = router
         self._balancers = balancers
         self._max_tries = max_tries
@@ -206,7 +215,7 @@ class AsyncCaller:
         self._cleanup_tasks: set[asyncio.Task[None]] = set()
 
     async def call_unary_unary(self, details: grpc.aio.ClientCallDetails, request: Any) -> Any:
-        """Make a unary call, with retries, and return it once it has ended."""
+        """Make a unary call with retries, and return the finished call object."""
         attempts = _make_attempts(
             details, max_tries=self._max_tries, usual_duration=self._durations_by_method[details.method]
         )
@@ -229,7 +238,7 @@ class AsyncCaller:
                 self.router.end_try(attempt, code, attempts.usual_duration)
 
     async def call_unary_stream(self, details: grpc.aio.ClientCallDetails, request: Any) -> Any:
-        """Return the call when a server has sent something, or it has ended."""
+        """Start a server-streaming call with retries, and return it once it has output or has ended."""
         attempts = _make_attempts(details, max_tries=self._max_tries)
         while True:
             try:
@@ -248,7 +257,10 @@ class AsyncCaller:
                 raise
 
     async def call_with_request_stream(self, details: grpc.aio.ClientCallDetails, requests: Any) -> Any:
-        """Return a call with a stream of requests. There is one try, which uses up the stream."""
+        """Start and return a client-streaming call.
+
+        It is tried only once, because an attempt uses up the stream of requests.
+        """
         try:
             call, _ = await self._start_stream(details, _make_attempts(details, max_tries=1), requests)
         except ClientError as error:
@@ -256,7 +268,7 @@ class AsyncCaller:
         return call
 
     async def _route(self, attempts: RetryBudget) -> CallTry[grpc.aio.Channel]:
-        """Return the next try of a call, and do what the router needs for it."""
+        """Choose the location of a call's next attempt, asking balancers or waiting as needed."""
         for channel in self.router.connections.remove_unused(time.monotonic()):
             await channel.close()
         steps = self.router.route(attempts)
@@ -317,7 +329,10 @@ def _make_attempts(
 def _start_try(
     details: grpc.aio.ClientCallDetails, attempt: CallTry[grpc.aio.Channel], attempts: RetryBudget, request: Any
 ) -> Any:
-    """Start a try. It does not get `wait_for_ready`: it would wait for one location while others are ready."""
+    """Start the gRPC call for one attempt at its location.
+
+    It does not get `wait_for_ready`, because it would wait for one location while others are ready.
+    """
     method, compression = _CALL_CONTEXT.get()
     return method.bind(attempt.connection.channel, details.method)(
         request,
@@ -340,7 +355,10 @@ async def _wait_for_future(seconds: float, until: Future[None] | None) -> None:
 
 
 def _make_interceptors(caller: AsyncCaller) -> list[grpc.aio.ClientInterceptor]:
-    """Return one interceptor for each kind of method; gRPC does not accept one object for several kinds."""
+    """Return one routing interceptor for each kind of gRPC method.
+
+    gRPC does not accept one object for several kinds.
+    """
     return [
         _UnaryUnaryInterceptor(caller),
         _UnaryStreamInterceptor(caller),

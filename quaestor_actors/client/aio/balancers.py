@@ -1,4 +1,4 @@
-"""Discovery from several look-aside balancers, for asyncio."""
+"""Finds service locations through several look-aside balancers, for asyncio."""
 
 from __future__ import annotations
 
@@ -29,7 +29,9 @@ from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcS
 
 
 class Balancers:
-    """Asks one balancer after another, like `quaestor_actors.client.Balancers`, on one event loop.
+    """A client for several balancers with failover. The asyncio twin of `quaestor_actors.client.Balancers`.
+
+    It is used on one event loop.
 
     Like gRPC's own asynchronous channels, it must be made while the loop runs.
     """
@@ -42,7 +44,10 @@ class Balancers:
         timeout_s: float = 1.0,
         scope: str = "",
     ) -> None:
-        """Take the addresses; arguments and errors are those of the synchronous class."""
+        """Store the balancers' addresses.
+
+        The arguments and errors are those of the synchronous class.
+        """
         self._addresses = validate_addresses(addresses)
         if not timeout_s > 0:
             raise ValueError(f"timeout_s must be positive, got {timeout_s!r}")
@@ -54,7 +59,7 @@ class Balancers:
         self.watches = ServiceWatches(
             self._addresses, credentials=credentials, timeout_s=timeout_s, scope=scope, rotation=self._rotation
         )
-        """The watches of services, which the channels of these balancers share."""
+        """The background watches of services, shared by all channels that use these balancers."""
         weakref.finalize(self, self.watches.close)
 
         def connect(address: str) -> tuple[grpc.aio.Channel, Any]:
@@ -69,7 +74,10 @@ class Balancers:
     async def pick(
         self, service: str, *, avoid: Collection[ServiceLocation] = (), timeout_s: float | None = None
     ) -> ServiceLocation:
-        """Return the best location of a service; arguments and errors are those of the synchronous class."""
+        """Return the best location of a service.
+
+        The arguments and errors are those of the synchronous class.
+        """
         request = DiscoverServicesRequest(scope=self._scope, service_name=service, max_count=1 + len(avoid))
         response = await self._ask_with_failover(partial(_ask_for_best, request), timeout_s)
         return choose_location(parse_locations(response), service=service, scope=self._scope, avoid=avoid)
@@ -77,7 +85,10 @@ class Balancers:
     async def discover(
         self, service: str, max_count: int = 0, *, timeout_s: float | None = None
     ) -> tuple[ServiceLocation, ...]:
-        """Return healthy locations in random order; arguments and errors are those of the synchronous class."""
+        """Return healthy locations of a service in random order.
+
+        The arguments and errors are those of the synchronous class.
+        """
         request = DiscoverServicesRequest(scope=self._scope, service_name=service, max_count=max_count)
         response = await self._ask_with_failover(
             lambda stub, limit_s: stub.DiscoverServices(request, timeout=limit_s), timeout_s
@@ -85,7 +96,7 @@ class Balancers:
         return parse_locations(response)
 
     async def find_xds(self, service: str) -> XdsTarget | None:
-        """Return how gRPC itself finds a service by xDS, like the synchronous method."""
+        """Return the xDS target of a service, or None if no balancer offers one or the balancers use TLS."""
         if self._has_tls:
             return None
         request = FindXdsRequest(scope=self._scope, service_name=service)
@@ -104,11 +115,11 @@ class Balancers:
         return None
 
     def has_lost(self, target: XdsTarget) -> bool:
-        """Return whether the balancer behind a target has failed to answer since the target was found."""
+        """Return whether the balancer that serves an xDS target has had an outage since it was found."""
         return self._rotation.count_outages(target.balancer) != target.losses
 
     async def close(self) -> None:
-        """Close the connections; open requests fail."""
+        """Close the connections to the balancers. Pending requests fail."""
         await asyncio.to_thread(self.watches.close)
         for channel, _ in self._connections.close_and_remove_all():
             await channel.close()
@@ -150,7 +161,10 @@ class Balancers:
 
 
 async def _ask_for_best(request: DiscoverServicesRequest, stub: Any, limit_s: float) -> DiscoverServicesResponse:
-    """Ask for the best locations, or for any if there are none: only those that report their load have a rank."""
+    """Ask a balancer for the best locations, and for any locations if it names none.
+
+    Only locations that report their load have a rank.
+    """
     deadline = time.monotonic() + limit_s
     best: DiscoverServicesResponse = await stub.DiscoverTopServices(request, timeout=limit_s)
     if best.service_locations:

@@ -1,4 +1,4 @@
-"""Calls of the asyncio channel that stand for gRPC's own, and have the same interface."""
+"""Call objects of the asyncio balanced channel that have the same interface as gRPC's own."""
 
 # ruff: noqa: D102 - the methods are those of gRPC's calls
 
@@ -13,10 +13,13 @@ from quaestor_actors.client.errors import ClientError
 
 
 class ReadAheadCall(grpc.aio.UnaryStreamCall[Any, Any]):
-    """A call of which the first message, or the end, has already been read."""
+    """Wraps a streaming gRPC call whose first message or final error has already been read."""
 
     def __init__(self, call: Any, buffered_messages: list[Any], error: grpc.aio.AioRpcError | None = None) -> None:
-        """Take gRPC's call, and the message or else the error. An intercepted call raises its error only once."""
+        """Store gRPC's call, and the message or the error that was already read from it.
+
+        An intercepted call raises its error only once.
+        """
         self._call = call
         self._buffered_messages = buffered_messages
         self._error = error
@@ -70,10 +73,13 @@ class FailedCall(
     grpc.aio.StreamUnaryCall[Any, Any],
     grpc.aio.StreamStreamCall[Any, Any],
 ):
-    """A call of any kind that has found no location. Interceptors get it, as they get any other failed call."""
+    """A gRPC call object for a call that failed because no location was found.
+
+    It serves for any kind of method. Interceptors get it like any other failed call.
+    """
 
     def __init__(self, error: ClientError) -> None:
-        """Take the error with which the call fails."""
+        """Store the error with which the call fails."""
         self._error = error
 
     def __await__(self) -> Generator[Any, None, Any]:

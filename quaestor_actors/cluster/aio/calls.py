@@ -1,4 +1,4 @@
-"""A gRPC interceptor for servers of `grpc.aio`: calls that only the leader may answer are forwarded to it."""
+"""A `grpc.aio` server interceptor that forwards leader-only calls to the leader."""
 
 from __future__ import annotations
 
@@ -16,13 +16,16 @@ from quaestor_actors.cluster.member import BaseCluster
 T = TypeVar("T")
 
 _SEND_FAILED_STATUS = (grpc.StatusCode.INTERNAL, "Internal error from Core")
-"""The status that grpc.aio makes when a request could not be sent."""
+"""The status that grpc.aio reports when a request could not be sent."""
 STATUS_TIMEOUT_S = 1.0
-"""The seconds to wait for the leader's own status after `_SEND_FAILED_STATUS`. It may also never come."""
+"""The seconds to wait for the leader's real status after sending a request to it has failed.
+
+That status may never come.
+"""
 
 
 class LeaderOnlyCalls(grpc.aio.ServerInterceptor):
-    """Has the leader answer some methods, whichever member gets the call.
+    """A gRPC server interceptor that forwards calls of chosen methods to the group's leader.
 
     The arguments are those of `quaestor_actors.cluster.calls.LeaderOnlyCalls`.
     """
@@ -36,7 +39,7 @@ class LeaderOnlyCalls(grpc.aio.ServerInterceptor):
         forward: bool = True,
         credentials: grpc.ChannelCredentials | None = None,
     ) -> None:
-        """Give it to the server as an interceptor."""
+        """Create the interceptor, to be passed to a gRPC server."""
         self._route = Route(cluster, methods, address, is_forwarding=forward)
         self._credentials = credentials
         self._channel: tuple[str, grpc.aio.Channel] | None = None
@@ -44,7 +47,7 @@ class LeaderOnlyCalls(grpc.aio.ServerInterceptor):
     async def intercept_service(
         self, continuation: Callable[[Any], Awaitable[Any]], handler_call_details: grpc.HandlerCallDetails
     ) -> Any:
-        """Return the handler of a call."""
+        """Return the handler for a call, which serves it here, forwards it to the leader, or refuses it."""
         handler = await continuation(handler_call_details)
         if handler is None or not self._route.is_for_leader(handler_call_details.method):
             return handler
@@ -73,18 +76,21 @@ class LeaderOnlyCalls(grpc.aio.ServerInterceptor):
 
 
 class _CallForwarder:
-    """Forwards one call to the leader. It holds the channel, because an unreferenced channel starts no call."""
+    """Forwards one gRPC call to the leader.
+
+    It holds a reference to the channel, because an unreferenced channel starts no call.
+    """
 
     def __init__(self, channel: Any, method: str) -> None:
         self._channel = channel
         self._method = method
 
     async def forward_unary(self, request: Any, context: Any) -> Any:
-        """Return the only response."""
+        """Forward a call that has a single response, and return the leader's response."""
         return [response async for response in self.forward_stream(request, context)][-1]
 
     async def forward_stream(self, request: Any, context: Any) -> AsyncIterator[Any]:
-        """Yield the responses, and end the call as the leader has ended it."""
+        """Forward a call, yield the leader's responses, and end with the leader's status."""
         left_s, metadata = time_left(context), forwarded(tuple(context.invocation_metadata()))
         if isinstance(request, bytes):
             leader_call = self._channel.unary_stream(self._method)(request, timeout=left_s, metadata=metadata)
@@ -106,7 +112,10 @@ class _CallForwarder:
 
 
 async def _relay_requests(requests: AsyncIterator[Any], leader_call: Any) -> None:
-    """Relay the requests to the leader. After an error the leader has ended the call, and its status says why."""
+    """Relay a client's streamed requests to the leader.
+
+    An error means that the leader has ended the call, and its status says why.
+    """
     with suppress(grpc.aio.AioRpcError, grpc.aio.InternalError, asyncio.InvalidStateError):
         async for request in requests:
             await leader_call.write(request)
@@ -132,7 +141,7 @@ class _LeaderStatus:
             self._is_known.set()
 
     async def wait_for_status(self) -> tuple[grpc.StatusCode, str, tuple[Any, ...]]:
-        """Wait for code, details and trailers."""
+        """Wait for the status of the forwarded call, and return its code, details and trailers."""
         with suppress(TimeoutError):
             await asyncio.wait_for(self._is_known.wait(), STATUS_TIMEOUT_S)
         return self._status

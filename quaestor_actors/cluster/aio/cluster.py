@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 
 class Cluster(BaseCluster):
-    """This process as a member of a group: `async with Cluster("shop") as cluster:`.
+    """This process as a member of a group, used as `async with Cluster("shop") as cluster:`.
 
     A thread of its own keeps the membership alive, so a blocked event loop does not end it.
     """
@@ -61,7 +61,7 @@ class Cluster(BaseCluster):
         cookie_file: str | None = None,
         timeout_s: float = JOIN_TIMEOUT_S,
     ) -> None:
-        """Begin to join the group; `join`, or `async with`, waits until this process is a member.
+        """Start joining the group. Use `join` or `async with` to wait until this process is a member.
 
         The arguments are those of `quaestor_actors.cluster.Cluster`. The hooks may be coroutine functions.
         """
@@ -108,12 +108,15 @@ class Cluster(BaseCluster):
         return self
 
     def events(self) -> AsyncIterator[Event]:
-        """Return the current members and the leader as events, and then each change, until this process leaves."""
+        """Return an iterator over the group's events, which lasts until this process leaves.
+
+        The first events give the current members and the leader. Each change follows.
+        """
         return EventIterator(self._membership)
 
     @asynccontextmanager
     async def leading(self, *, exits: bool = True) -> AsyncIterator[Term]:
-        """Wait until this process leads, and run the block. At the end of the term the block is cancelled, and left.
+        """Wait until this process leads, then run the `async with` block until the term's end cancels it.
 
         If the block raises an error, or is cancelled by others, the next member leads.
 
@@ -131,7 +134,7 @@ class Cluster(BaseCluster):
 
     @asynccontextmanager
     async def _run_as_work(self, lead: TermState, work: LeaderWork) -> AsyncIterator[Term]:
-        """Run a block as the work in a term."""
+        """Run an `async with` block as leader work, and cancel it when the term ends."""
         cancellation, failure = TermCancellation(lead), ""
         try:
             with self._membership.register_waker(cancellation.wake):
@@ -164,12 +167,12 @@ class Cluster(BaseCluster):
 
     @property
     def term(self) -> Term | None:
-        """The current term of this process; None: it does not lead."""
+        """This process's current term as leader, or None if it does not lead."""
         lead = self._membership.current_term
         return None if lead is None else Term(self._membership, lead)
 
     async def read(self, key: str) -> str | None:
-        """Return a value that a leader has written with `term.write`; None: there is none.
+        """Return a value that a leader has written with `term.write`, or None if there is none.
 
         Raises:
             StoreUnavailableError: etcd does not answer.
@@ -177,7 +180,7 @@ class Cluster(BaseCluster):
         return (await ask(self._membership, "read", {"key": validate_value_key(key)}))["value"]["value"]
 
     def on_message(self, function: Handler) -> Handler:
-        """Have a function handle each message of another member, and return it, so that this is also a decorator.
+        """Register the function that handles messages from other members. This also works as a decorator.
 
         The function gets the message and its `Sender`, and returns the answer. It may be a coroutine function, and runs
         in the current event loop. If it raises an error, the sender gets a `MessageError`.
@@ -206,7 +209,10 @@ class Cluster(BaseCluster):
         return await self._ask_and_wait(to, message, timeout_s)
 
     async def ask_leader(self, message: Any, *, timeout_s: float = ANSWER_TIMEOUT_S) -> Any:
-        """Send the leader a message, and return its answer, like `ask`. If the leader is lost, the next one gets it."""
+        """Send the leader a message and return its answer, like `ask`.
+
+        If the leader is lost, the next leader gets the message.
+        """
         return await self._ask_and_wait(None, message, timeout_s)
 
     async def _ask_and_wait(self, to: str | None, message: Any, timeout_s: float) -> Any:
@@ -231,7 +237,7 @@ class Cluster(BaseCluster):
         return await open_state(self._membership, name, unsafe=unsafe)
 
     async def hand_over(self, to: str | None = None) -> None:
-        """Have the leader, whichever member it is, hand over, and wait until another one leads.
+        """Ask the current leader to step down, and wait until another member leads.
 
         If the leader's own work calls this, the next member leads after the end of the work, so this does not wait.
 
@@ -269,7 +275,10 @@ class Cluster(BaseCluster):
         await self.leave()
 
     async def _begin_work(self, *, exits: bool) -> tuple[TermState, LeaderWork] | None:
-        """Wait until this process leads, and begin to work; None: it leaves the group."""
+        """Wait until this process leads and register the current task as its work.
+
+        Return None if the process leaves the group instead.
+        """
         membership = self._membership
         while not membership.is_leaving:
             await wait_until(membership, lambda: membership.is_leaving or membership.current_term is not None)
@@ -289,7 +298,7 @@ class Cluster(BaseCluster):
 
 
 async def _call_hook_safely(hook: Callable[..., Awaitable[object] | object], *arguments: object) -> None:
-    """Call a function of the user. An error in it must not keep the others from being called."""
+    """Call a user's hook and log any exception, so that the other hooks are still called."""
     try:
         answer = hook(*arguments)
         if inspect.isawaitable(answer):

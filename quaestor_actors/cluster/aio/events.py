@@ -1,4 +1,4 @@
-"""The events for a program with asyncio."""
+"""The asynchronous iterator over a group's events."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from quaestor_actors.cluster.peer import Event
 
 
 class EventIterator(PendingEvents):
-    """An asynchronous iterator over the current state as events, and then each change."""
+    """An asynchronous iterator over a group's events, which begin with the current state."""
 
     def __aiter__(self) -> EventIterator:
         return self

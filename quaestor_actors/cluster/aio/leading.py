@@ -1,4 +1,4 @@
-"""Cancels a block of code when the term ends in which it runs."""
+"""Cancels a block of leader work when its term ends."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from quaestor_actors.cluster.terms import TermState
 
 
 class TermCancellation:
-    """Cancels a task at the end of a term, as `asyncio.timeout` does at the end of a time."""
+    """Cancels a task when a leader's term ends, as `asyncio.timeout` does at a deadline."""
 
     def __init__(self, lead: TermState) -> None:
-        """Take the term and the current task. Call `wake` after each change."""
+        """Bind the current task to a term. Call `wake` after each change of the membership."""
         task = asyncio.current_task()
         assert task is not None  # noqa: S101 - asyncio runs coroutines in tasks alone
         self._task = task
@@ -23,7 +23,7 @@ class TermCancellation:
         self._is_over = False
 
     def wake(self) -> None:
-        """Have the event loop check the term. Any thread may call this."""
+        """Schedule a check on the event loop of whether the term has ended. Any thread may call this."""
         # The loop may have been closed meanwhile.
         with suppress(RuntimeError):
             self._loop.call_soon_threadsafe(self._cancel_if_term_over)
@@ -34,6 +34,6 @@ class TermCancellation:
             self._task.cancel()
 
     def stop_watching(self) -> bool:
-        """End the watch, and return whether this object alone has cancelled the task."""
+        """Stop watching the term, and return whether only the term's end has cancelled the task."""
         self._is_over = True
         return self._has_cancelled and self._task.uncancel() <= self._initial_cancel_count

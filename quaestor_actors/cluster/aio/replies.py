@@ -1,4 +1,4 @@
-"""Messages from other members, for programs with asyncio."""
+"""Runs the program's handler for messages from other members, for programs with asyncio."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ Handler = Callable[[Any, Sender], Any]
 
 
 class HandlerTasks:
-    """Handles each message in a task of its own."""
+    """Handles each message from another member in an asyncio task of its own."""
 
     def __init__(self, membership: GroupMembership, handler: Handler) -> None:
-        """Take the handler, which runs in the current event loop, and start receiving."""
+        """Store the handler and start receiving messages. The handler runs in the current event loop."""
         self.handler = handler
         self._loop = asyncio.get_running_loop()
         self._tasks: set[asyncio.Task[None]] = set()

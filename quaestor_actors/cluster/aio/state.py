@@ -21,10 +21,10 @@ if TYPE_CHECKING:
 
 
 class State(BaseState):
-    """A dictionary that all members of a group have in memory: `quaestor_actors.cluster.State`, awaited."""
+    """A dictionary that all members of a group share. The asyncio twin of `quaestor_actors.cluster.State`."""
 
     async def read(self, key: str, default: Any = None) -> Any:
-        """Return the newest value, whichever member has written it.
+        """Read the newest value of a key from etcd, whichever member has written it.
 
         Raises:
             StoreUnavailableError: etcd does not answer, or has no majority.
@@ -33,7 +33,7 @@ class State(BaseState):
         return default if (text := found.get("value")) is None else decode_value(text, key)
 
     async def write(self, key: str, value: Any) -> None:
-        """Write a value, and return when a majority has it on disk, and this process in memory.
+        """Write a value, and wait until a majority of etcd has it on disk and the local copy has it.
 
         Raises:
             NotLeaderError: the term is over; nothing was written.
@@ -43,15 +43,15 @@ class State(BaseState):
         await self.update({key: value})
 
     async def update(self, values: Mapping[str, Any]) -> None:
-        """Write up to 100 values together: no member ever sees only some of them. The errors are those of `write`."""
+        """Write up to 100 values atomically. This raises the same errors as `write`."""
         await self._write_and_wait(self._build_change_request(encode_values(values)))
 
     async def delete(self, key: str) -> None:
-        """Delete a key if it exists, like `write`."""
+        """Delete a key if it exists. This waits and raises as `write` does."""
         await self._write_and_wait(self._build_change_request({key: None}))
 
     async def change(self, key: str, function: Callable[[Any], Any], *, default: Any = None) -> Any:
-        """Replace a value by the one that a function returns for it, and return that. No change of others is lost.
+        """Atomically replace a key's value with `function(value)`, and return the new value.
 
         Args:
             key: the key.
@@ -65,7 +65,7 @@ class State(BaseState):
         return await self.transact(partial(replace_value, key, function, default))
 
     async def transact(self, function: Callable[[Draft], Result]) -> Result:
-        """Call a function as if no other member changed anything meanwhile, and return its result.
+        """Run a function as a transaction on the state, and return its result.
 
         Its changes are made together, or none of them is if it raises an error. The errors are those of `write`.
 
@@ -88,7 +88,7 @@ class State(BaseState):
                 return cast("Result", draft.result)
 
     def changes(self, since: int | None = None) -> AsyncIterator[Change]:
-        """Return each change after a revision, in order, until this process leaves the group.
+        """Return an iterator over all changes after a revision, in order, until this process leaves.
 
         Args:
             since: the revision; None: the current one of this copy.
@@ -118,7 +118,7 @@ class State(BaseState):
 
 
 async def open_state(membership: GroupMembership, name: str, *, unsafe: bool, token: int | None = None) -> State:
-    """Return a shared state, once this process has received all of it."""
+    """Subscribe to a shared state, wait until all of it has arrived, and return it."""
     copy = ensure_copy(membership, validate_name(name), unsafe=unsafe)
     while not copy.has_progressed(parts := copy.received_parts) and await wait_until(
         membership, partial(copy.has_progressed, parts), REQUEST_TIMEOUT_S

@@ -1,4 +1,4 @@
-"""A term, for programs with asyncio."""
+"""The asyncio API for a term, which is the time in which this process is the leader."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ if TYPE_CHECKING:
 
 
 class Term(BaseTerm):
-    """A term of this process. When it is over, it stays over."""
+    """One term of this process as leader. Once it has ended, it never becomes valid again."""
 
     async def wait(self, timeout_s: float | None = None) -> bool:
-        """Wait, but not longer than the term holds; return whether it still does."""
+        """Wait until the timeout passes or the term ends, and return whether the term still holds."""
         await wait_until(self._membership, lambda: not self.holds(), timeout_s)
         return self.holds()
 
     async def write(self, key: str, value: str) -> None:
-        """Write a value of the group. etcd refuses it if the term is over, whatever this process believes.
+        """Store a value for the group. etcd refuses the write if the term is over.
 
         Raises:
             NotLeaderError: the term is over; nothing was written.
@@ -30,12 +30,12 @@ class Term(BaseTerm):
         await ask(self._membership, "write", build_write_fields(self.token, key, value))
 
     async def state(self, name: str, *, unsafe: bool = False) -> State:
-        """Return a shared state that can be changed only while this term lasts; see `Cluster.state`."""
+        """Return a shared state that can only be changed while this term lasts. See `Cluster.state`."""
         from quaestor_actors.cluster.aio.state import open_state  # noqa: PLC0415 - only few members have states
 
         return await open_state(self._membership, name, unsafe=unsafe, token=self.token)
 
     async def delete(self, key: str) -> None:
-        """Delete a value of the group, like `write`."""
+        """Delete a stored value of the group. This raises the same errors as `write`."""
         self._check_membership()
         await ask(self._membership, "write", build_write_fields(self.token, key, None))

@@ -1,4 +1,4 @@
-"""Waiting for a membership without blocking the event loop."""
+"""Waits for changes of a membership, and for the daemon's answers, without blocking the event loop."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def _make_waker() -> tuple[Callable[[], None], asyncio.Event]:
-    """Return a function that any thread may call, and the event that it sets."""
+    """Return a thread-safe function that sets a new asyncio event, together with that event."""
     loop, event = asyncio.get_running_loop(), asyncio.Event()
 
     def wake() -> None:
@@ -31,7 +31,7 @@ def _make_waker() -> tuple[Callable[[], None], asyncio.Event]:
 async def wait_until(
     membership: GroupMembership, condition: Callable[[], bool], timeout_s: float | None = None
 ) -> bool:
-    """Wait for a condition, which is checked after each change; return whether it holds.
+    """Wait until a condition holds or the timeout passes, and return whether the condition holds.
 
     Raises:
         ClusterError: the member cannot join, or has left.
@@ -53,7 +53,10 @@ async def wait_until(
 async def ask(
     membership: GroupMembership, name: RequestName, fields: RequestFields, timeout_s: float | None = None
 ) -> DaemonMessage:
-    """Ask the daemon a question, and return the answer; the errors are those of `DaemonRequest.unwrap_answer`."""
+    """Send a request to the peers daemon, wait for its answer, and return that.
+
+    This raises the errors of `DaemonRequest.unwrap_answer`.
+    """
     wake, answered = _make_waker()
     request = DaemonRequest(name, fields, id(asyncio.current_task()), wake, timeout_s)
     membership.submit_request(request)

@@ -37,13 +37,18 @@ if TYPE_CHECKING:
 KeysT = TypeVar("KeysT", bound=SectionKeys)
 
 MAX_PEM_FILE_BYTES: Final = 4 * 1024 * 1024
-"""The size limit of a PEM file: twenty times a system's trusted roots. A larger file is probably the wrong one."""
+"""The maximum size of a PEM file in bytes.
+
+It is twenty times the size of a system's trusted roots. A larger file is probably the wrong one.
+"""
 
 
 def check_certificate(
     section: ConfigSection[LoadBalancerKeys] | ConfigSection[ApiKeys], *, directory: Path, report: ConfigReport
 ) -> tuple[str | None, str | None]:
-    """Return the absolute paths of the server's certificate and key, or two None if there is no usable pair.
+    """Validate a server's TLS certificate and private key, and return their absolute paths.
+
+    Both are None if there is no usable pair.
 
     Args:
         section: `loadBalancerConfig`, or `api`.
@@ -72,7 +77,9 @@ def check_certificate(
 def check_client_certificate(
     section: ConfigSection[KeysT], certificate: str | None, key: str | None, *, directory: Path, report: ConfigReport
 ) -> tuple[str | None, str | None]:
-    """Return the absolute paths of the client's certificate and its key; None for a file that is not given.
+    """Validate a client's TLS certificate and private key, and return their absolute paths.
+
+    The path of a file that is not given is None.
 
     Args:
         section: the keys with `clientCertificate` and `clientPrivateKeyFile`.
@@ -101,7 +108,7 @@ def check_client_certificate(
 def check_ca_file(
     section: ConfigSection[KeysT], file: str | None, *, directory: Path, report: ConfigReport
 ) -> str | None:
-    """Return the absolute path of the trusted certificates; None: none are named.
+    """Validate the `caCertificateFile` and return its absolute path, or None if none is named.
 
     Args:
         section: the keys with `caCertificateFile`.
@@ -128,7 +135,9 @@ def check_ca_file(
 def check_client_tls(
     agent: AgentSection, *, default_ca_file: str | None, directory: Path, report: ConfigReport
 ) -> ClientTls:
-    """Return the certificates for TLS connections to an agent's members; report unusable files and useless keys.
+    """Validate and return the TLS files for connections to an agent's members.
+
+    Unusable files and keys without effect are reported.
 
     Args:
         agent: the agent as the file gives it.
@@ -151,7 +160,7 @@ def check_client_tls(
 
 
 def _report_if_in_windows_store(section: ConfigSection[Any], key: str, directory: Path, report: ConfigReport) -> bool:
-    """Report a key that names a certificate in the Windows certificate store; return whether it does."""
+    """Return whether a key names a certificate in the Windows certificate store, and report it if so."""
     name = section.entries[key].node.value if key in section.entries else ""
     if not is_in_certificate_store(name) or seems_to_exist(directory / name):
         return False
@@ -162,7 +171,7 @@ def _report_if_in_windows_store(section: ConfigSection[Any], key: str, directory
 
 
 def _resolve_path(directory: Path, name: str) -> str:
-    """Return the absolute path of a file, whose name may have the form of Windows."""
+    """Return the absolute path of a certificate or key file, whose name may be a Windows path."""
     paths = [make_absolute(directory / path) for path in (name, to_linux_path(name))]
     return next((path for path in paths if seems_to_exist(path)), paths[0])
 
@@ -185,7 +194,10 @@ def _read_pem_file(file: str, *, place: PlaceInFile, report: ConfigReport, is_se
 def _check_certificate_and_key(
     certificate: str, key: str | None, *, places: tuple[PlaceInFile, PlaceInFile], report: ConfigReport
 ) -> None:
-    """Report the errors of a certificate and its key. Without a key file, the certificate's file holds the key."""
+    """Report the errors of a certificate and its private key.
+
+    Without a key file, the certificate's file holds the key.
+    """
     place, key_place = places
     chain = _read_pem_file(certificate, place=place, report=report, is_secret=key is None)
     secret = chain if key is None else _read_pem_file(key, place=key_place, report=report, is_secret=True)

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from quaestor_actors.core.keys.cluster import ClusterKeys
 
 COOKIE_BYTES: Final = 32
-"""The length of a cookie, which is that of the key derived from it."""
+"""The length of a cookie in bytes, which equals that of the key derived from it."""
 
 
 def check_cookie_file(
@@ -30,7 +30,9 @@ def check_cookie_file(
     environ: Mapping[str, str],
     report: ConfigReport,
 ) -> str | None:
-    """Return the absolute path of the cookie file, or None if none is configured. Report an unusable file.
+    """Validate the cookie file and return its absolute path, or None if none is configured.
+
+    An unusable file is reported.
 
     Args:
         section: the keys of `clusterConfig`.

@@ -19,13 +19,15 @@ if TYPE_CHECKING:
 Dependencies = tuple[tuple[str, Condition], ...]
 
 _MAX_CYCLE_NAMES: Final = 8
-"""The maximum number of agents of a dependency cycle that a message names."""
+"""The maximum number of agents that the error message for a dependency cycle lists."""
 
 
 def check_dependencies(
     agents: Iterable[AgentSection], report: ConfigReport, *, hosts: tuple[str, ...] = ()
 ) -> dict[str, Dependencies]:
-    """Return the dependencies of each agent type, with the types in their proper spelling; report impossible ones.
+    """Validate each agent's `dependsOn`, and return the dependencies by agent type.
+
+    The types have their proper spelling. Impossible dependencies are reported.
 
     An agent can only wait for agents of its own host, and for the etcd or a floating one-off step of any host.
 
@@ -52,7 +54,10 @@ def check_dependencies(
 def _check_etcd_dependencies(
     owners: Mapping[str, AgentSection], dependencies: Mapping[str, Dependencies], report: ConfigReport
 ) -> None:
-    """Report an etcd that waits for a floating one-off step, also through other agents: that step needs etcd."""
+    """Report an etcd that depends, directly or not, on a floating one-off step.
+
+    Such a step needs etcd itself.
+    """
     for first, _ in dependencies[KEY_VALUE_STORE]:
         awaited = [first]
         for name in awaited:
@@ -69,7 +74,7 @@ def _find_dependency_entry(agent: AgentSection, target: str) -> KeyEntry:
 def _filter_valid_dependencies(
     agent: AgentSection, by_name: Mapping[str, AgentSection], report: ConfigReport
 ) -> Dependencies:
-    """Return the dependencies of an agent that are possible; report the others."""
+    """Return the valid entries of an agent's `dependsOn`, and report the invalid ones."""
     possible = []
     for written, condition in agent.section.keys.depends_on.items():
         target = by_name.get(written.lower()) if written else None
@@ -99,7 +104,7 @@ def _filter_valid_dependencies(
 def _check_hosts(
     agent: AgentSection, by_name: Mapping[str, AgentSection], hosts: tuple[str, ...], report: ConfigReport
 ) -> None:
-    """Report dependencies on agents that may run on other hosts than this one."""
+    """Report an agent's dependencies on agents that may not run on the same host."""
     for written, condition in agent.section.keys.depends_on.items():
         target = by_name.get(written.lower()) if written else None
         if target is None or target is agent or target.agent_type == KEY_VALUE_STORE:
@@ -123,7 +128,7 @@ def _describe_unknown_agent(name: str, by_name: Mapping[str, AgentSection]) -> s
 
 
 def _explain_never_completing(target: AgentSection) -> str:
-    """Return the reason why an agent never completes; empty if it can complete."""
+    """Return why an agent can never meet the condition `completed`, or an empty string if it can."""
     if target.is_builtin_balancer:
         return f"the built-in {LOAD_BALANCER} never completes; wait for serving or started"
     if target.section.keys.restart is not RestartType.PERMANENT or "restart" in target.section.invalid_keys:
@@ -133,7 +138,10 @@ def _explain_never_completing(target: AgentSection) -> str:
 
 
 def _find_cycles(targets: Mapping[str, list[str]]) -> Iterator[tuple[str, ...]]:
-    """Yield the dependency cycles, found by a depth-first search. Each cycle ends with its first agent."""
+    """Yield each dependency cycle as a tuple of agents that ends with its first agent again.
+
+    The cycles are found by a depth-first search.
+    """
     done: set[str] = set()
     for start in targets:
         path = {} if start in done else {start: iter(targets[start])}

@@ -29,7 +29,7 @@ _PEM_ERROR_MESSAGES: Final = {
 
 
 def check_etcd_certificates(spec: AgentSpec, place: PlaceInFile, report: ConfigReport) -> None:
-    """Report files among etcd's arguments that would keep it from starting.
+    """Report the certificate and key files in etcd's arguments that would keep it from starting.
 
     Args:
         spec: the specification of the agent, with its arguments and its environment.
@@ -42,7 +42,7 @@ def check_etcd_certificates(spec: AgentSpec, place: PlaceInFile, report: ConfigR
 
 
 def _find_unusable_files(flags: dict[str, str], *, directory: str) -> Iterator[tuple[str, str]]:
-    """Yield the flags whose files etcd cannot use, each with the reason."""
+    """Yield each etcd flag that names an unusable certificate or key file, with the reason."""
     contents = {}
     for flag in (*_CA_FLAGS, *(flag for pair in _CERTIFICATE_KEY_FLAGS for flag in pair)):
         content = _read_pem_file(Path(directory, flags[flag])) if flag in flags else None
@@ -71,7 +71,7 @@ def _find_unusable_files(flags: dict[str, str], *, directory: str) -> Iterator[t
 
 
 def _read_pem_file(file: Path) -> bytes | None:
-    """Return the contents of a file; None: it is missing, or only etcd's own user may read it."""
+    """Return the contents of a PEM file, or None if it is missing or only etcd's user may read it."""
     try:
         return load_secret(file, UNCHECKED_RULES, max_bytes=MAX_PEM_FILE_BYTES)
     except OSError:

@@ -15,7 +15,10 @@ if TYPE_CHECKING:
 
 
 MAX_JOBS: Final = 500
-"""The maximum number of jobs. A host's status has the last runs of each job, and must fit into one message."""
+"""The maximum number of jobs in a cluster.
+
+A host's status has the last runs of each job, and must fit into one message.
+"""
 
 
 def check_job_count(agents: Iterable[AgentSection], report: ConfigReport) -> None:
@@ -26,7 +29,7 @@ def check_job_count(agents: Iterable[AgentSection], report: ConfigReport) -> Non
 
 
 def check_job(agent: AgentSection, report: ConfigReport, *, is_one_off: bool) -> None:
-    """Report keys of a job on a service, and keys of a service on a job.
+    """Report job-only keys on an agent without a schedule, and service-only keys on a job.
 
     Args:
         agent: the agent as the file gives it.

@@ -1,4 +1,4 @@
-"""Warns of an etcd that the cluster starts, and that is open to a network."""
+"""Warns if an etcd that the cluster starts is reachable from the network without protection."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ if TYPE_CHECKING:
 def warn_of_open_etcd(
     spec: ClusterSpec, agents: Iterable[AgentSection], environ: Mapping[str, str], report: ConfigReport
 ) -> None:
-    """Warn if the arguments of the cluster's etcd leave it open. Only `doctor` can check an external etcd."""
+    """Warn if the arguments of the cluster's etcd expose it to the network without protection.
+
+    Only `doctor` can check an external etcd.
+    """
     if addresses := find_open_addresses(spec, environ):
         place = next(agent.type_place for agent in agents if agent.agent_type == KEY_VALUE_STORE)
         report.warn(place, f"{OPEN_ETCD_WARNING}, at {', '.join(addresses)}; {OPEN_ETCD_REMEDY}")

@@ -1,4 +1,4 @@
-"""Finds ports that two programs claim at the same time."""
+"""Finds conflicts in which two programs are configured to listen on the same port."""
 
 from __future__ import annotations
 
@@ -15,19 +15,22 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PortClaim:
-    """A port on which one program will listen."""
+    """A port on which a configured program will listen, recorded to detect port conflicts."""
 
     owner: str
     host_name: str
     port: int
     place: PlaceInFile | None
-    """The place of the port in the file; None if the claim is in another file."""
+    """The position of the port in the configuration file, or None if it is set in another file."""
     hosts: frozenset[str] = frozenset()
-    """The hosts of the cluster on which the program runs; empty: all of them."""
+    """The names of the hosts on which the program runs, or an empty set for all hosts."""
 
 
 def list_port_claims(agents: Iterable[AgentSection], *, host_name: str | None = None) -> list[PortClaim]:
-    """Return the ports that agents claim, in file order. A given `host_name` replaces those of the agents."""
+    """Return a `PortClaim` for each port of the given agents, in file order.
+
+    A given `host_name` replaces those of the agents.
+    """
     return [
         PortClaim(
             owner=agent.agent_type or "another agent",
@@ -42,7 +45,7 @@ def list_port_claims(agents: Iterable[AgentSection], *, host_name: str | None = 
 
 
 def check_port_count(agent: AgentSection, report: ConfigReport) -> None:
-    """Report a number of ports that differs from the number of processes, unless there are no ports at all."""
+    """Report an agent that has ports, but not exactly one for each of its processes."""
     section = agent.section
     ports, count = section.keys.ports, section.keys.process_count
     if section.invalid_keys & {"ports", "processCount"}:
@@ -61,7 +64,7 @@ def check_port_count(agent: AgentSection, report: ConfigReport) -> None:
 def check_port_conflicts(
     claims: Iterable[PortClaim], *, report: ConfigReport, is_same_interface: Callable[[str, str], bool]
 ) -> None:
-    """Report every claim on a port that an earlier claim has on the same interface."""
+    """Report each port that an earlier program already uses on the same network interface."""
     earlier: dict[int, list[PortClaim]] = {}
     for claim in claims:
         taken = [
@@ -82,7 +85,10 @@ def _have_common_host(one: PortClaim, other: PortClaim) -> bool:
 
 
 def may_be_same_interface(one: str, other: str) -> bool:
-    """Return whether two names of this machine may mean one interface. Only two different addresses cannot."""
+    """Return whether two host names or addresses of this machine may mean the same network interface.
+
+    Only two different addresses cannot.
+    """
     try:
         first, second = (
             ipaddress.ip_address("127.0.0.1" if name.lower() == "localhost" else name) for name in (one, other)
@@ -93,10 +99,10 @@ def may_be_same_interface(one: str, other: str) -> bool:
 
 
 def is_same_host(one: str, other: str) -> bool:
-    """Return whether two names mean the same host, judged by their text alone."""
+    """Return whether two names mean the same host, compared as text without DNS lookups."""
     return normalize_host_name(one) == normalize_host_name(other)
 
 
 def normalize_host_name(name: str) -> str:
-    """Return a key that all names of one host share, judged by their text alone."""
+    """Return a host name in lower case, with `localhost` as 127.0.0.1, for comparing names as text."""
     return "127.0.0.1" if name.lower() == "localhost" else name.lower()

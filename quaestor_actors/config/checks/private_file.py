@@ -1,4 +1,4 @@
-"""Reads a secret file that the configuration names, and reports its errors and warnings at the place of its key."""
+"""Reads a secret file that the configuration names, and reports problems at the key that names it."""
 
 from __future__ import annotations
 
@@ -15,15 +15,21 @@ if TYPE_CHECKING:
 
 
 class FileRequirement(Enum):
-    """The states of a file in which the rest of the cluster may still start."""
+    """Which failures to read a secret file still allow the rest of the cluster to start."""
 
     ALWAYS = auto()
-    """The file must be usable; otherwise a part of the cluster would be open, or closed to everybody."""
+    """No failure is tolerated, so the cluster does not start without the file.
+
+    Otherwise a part of the cluster would be open, or closed to everybody.
+    """
     MAY_NOT_ANSWER = auto()
     MAY_BE_MISSING = auto()
-    """The file may be unresponsive or missing."""
+    """The cluster may start although the file is missing or its file system does not respond."""
     MAY_BE_UNREACHABLE = auto()
-    """The file may also be in a closed directory, or be no regular file, as before a volume is mounted."""
+    """The cluster may start although the file is missing, unresponsive, inaccessible or irregular.
+
+    It may be in a closed directory, or not be a regular file, as before a volume is mounted.
+    """
 
 
 def read_private_file(

@@ -15,13 +15,16 @@ if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
 
 ASSUME_HEALTHY_VARIABLE = "QUAESTOR_ASSUME_PROCESS_ALWAYS_HEALTHY"
-"""The variable that, if `true`, turns health checks off: for all agents, or for the agent that has it."""
+"""The environment variable that turns health checks off if it is `true`.
+
+It applies to all agents, or to the one agent that has it.
+"""
 
 _BOOLEAN_VALUES: Final = {**BOOLEAN_WORDS, "1": True, "0": False, "": False}
 
 
 def warn_of_invalid_health_switch(variables: Mapping[str, str], place: PlaceInFile, report: ConfigReport) -> None:
-    """Warn of a meaningless value of the variable that turns health checks off.
+    """Warn if the environment variable that turns health checks off is neither true nor false.
 
     Args:
         variables: the environment of this process, or the variables of an agent.
@@ -34,7 +37,7 @@ def warn_of_invalid_health_switch(variables: Mapping[str, str], place: PlaceInFi
 
 
 def check_probe(agent: AgentSection, report: ConfigReport) -> None:
-    """Report keys that do not fit the kind of health check, and missing ones."""
+    """Report an agent's health check keys that are missing, or do not fit its kind of `probe`."""
     section = agent.section
     warn_of_invalid_health_switch(
         section.keys.environment_variables, section.locate_key("environmentVariables"), report

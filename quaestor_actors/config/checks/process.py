@@ -1,4 +1,4 @@
-"""Checks against this machine how an agent's processes start: the program, directory, user and resource limits."""
+"""Checks that an agent's program, directory, user and resource limits are usable on this machine."""
 
 from __future__ import annotations
 
@@ -35,27 +35,32 @@ _ROOT_UID: Final = 0
 
 
 class ExecutableNotUsableError(Exception):
-    """Raised when no program can be started under a name; the text is the message for the user."""
+    """Raised when a configured program cannot be started. The text is the message for the user."""
 
 
 class ExecutableNotFoundError(ExecutableNotUsableError):
-    """Raised when no file has the name of a program."""
+    """Raised when no file is found for a configured program."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberProgram:
-    """The program of an agent's members."""
+    """The executable file that an agent's members run."""
 
     path: str
     """The absolute path of the program."""
     candidate_paths: tuple[str, ...] = ()
-    """The paths at which a missing program may appear later, the best one first; empty: the program exists."""
+    """The paths at which a missing executable may appear later, with the best one first.
+
+    The tuple is empty if the executable exists.
+    """
 
 
 def check_executable(
     agent: AgentSection, *, directory: Path, links: Mapping[str, str], environ: Mapping[str, str], report: ConfigReport
 ) -> MemberProgram | None:
-    """Return the program of an agent's members; None: there is none to start. Report a missing one.
+    """Find the executable of an agent's members, or return None if there is nothing to start.
+
+    A missing executable is reported.
 
     Args:
         agent: the agent as the file gives it.
@@ -116,7 +121,10 @@ def _find_linux_equivalent(
 
 
 def _build_missing_program(candidates: list[str], name: str, search_path: str) -> MemberProgram | None:
-    """Return a program that is still missing, with the paths at which it may appear; None if there are none."""
+    """Return a `MemberProgram` for a missing executable, with the paths at which it may appear.
+
+    Return None if there are no such paths.
+    """
     places = tuple(dict.fromkeys((*candidates, *_list_search_path_candidates(search_path, name))))
     return MemberProgram(path=places[0], candidate_paths=places) if places else None
 
@@ -131,7 +139,7 @@ def _describe_missing_program(agent_type: str) -> str:
 
 
 def find_executable(name: str, *, directories: Iterable[Path], links: Mapping[str, str], search_path: str) -> str:
-    """Return the absolute path of the program; symbolic links in it are kept.
+    """Return the absolute path of the executable `name`, without resolving symbolic links.
 
     Args:
         name: an absolute path, or one relative to the directories. A bare name is also looked up in the search path,
@@ -167,13 +175,13 @@ def find_executable(name: str, *, directories: Iterable[Path], links: Mapping[st
 
 
 def _check_program(path: str) -> tuple[bool, bool]:
-    """Return whether there is a file, and whether it is executable."""
+    """Return whether a file exists at `path`, and whether it is executable."""
     exists = is_file(path)
     return exists, exists and os.access(path, os.X_OK)
 
 
 def _list_search_path_candidates(search_path: str, name: str) -> list[str]:
-    """Return the paths that a bare name may have in a search path; none for another name."""
+    """Return the path of a program's name in each directory of PATH, or [] if the name has a slash."""
     directories = [] if os.sep in name or not search_path else search_path.split(os.pathsep)
     return [make_absolute(Path(directory, name)) for directory in directories]
 
@@ -199,7 +207,9 @@ def warn_of_windows_paths(agent: AgentSection, report: ConfigReport) -> None:
 def check_working_directory(
     agent: AgentSection, *, directory: Path, links: Mapping[str, str], report: ConfigReport
 ) -> str | None:
-    """Return the absolute path of an agent's working directory, or None if it has none. Report an unusable one.
+    """Validate an agent's working directory and return its absolute path, or None if it has none.
+
+    An unusable directory is reported.
 
     Args:
         agent: the agent as the file gives it.
@@ -228,7 +238,7 @@ def check_working_directory(
 
 
 def check_user(agent: AgentSection, report: ConfigReport) -> None:
-    """Report an unknown user, and one that this user may not start processes as."""
+    """Report an agent's `user` if it does not exist, or if this process may not switch to it."""
     section = agent.section
     if section.keys.user is None:
         return
@@ -280,6 +290,9 @@ def check_rlimits(agent: AgentSection, report: ConfigReport) -> None:
 
 
 def locate_cgroup_limit_keys(agent: AgentSection, report: ConfigReport) -> tuple[tuple[str, str], ...]:
-    """Return the keys that need a control group, each with its place. Only the launcher knows if it has one."""
+    """Return an agent's limit keys that need a cgroup, each with its position in the file.
+
+    Only the launcher knows whether it has a cgroup.
+    """
     keys = (each.config_key for each in CgroupController if each.config_key in agent.section.entries)
     return tuple((key, report.format_place(agent.section.locate_key(key))) for key in keys)

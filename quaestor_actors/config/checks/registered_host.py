@@ -1,4 +1,7 @@
-"""Finds the host name under which an agent's members are registered. In a shared registry `localhost` misleads."""
+"""Chooses the host name under which an agent's members appear in the registry.
+
+In a shared registry, `localhost` would mislead the other machines.
+"""
 
 from __future__ import annotations
 
@@ -15,14 +18,14 @@ if TYPE_CHECKING:
 
 
 def choose_registered_host(agent: AgentSection, own_host: str | None) -> str:
-    """Return the host name of an agent.
+    """Return the host name under which an agent's members appear in the registry.
 
     A registered agent without `hostName` is at this machine's name in the list of etcd's hosts. So that list is all
     that the machines need, and the file can be the same on all of them.
 
     Args:
         agent: the agent as the file gives it.
-        own_host: the name of this machine in the list of etcd's hosts; None: there is no such list.
+        own_host: the name of this machine in the list of etcd's hosts, or None if there is no such list.
     """
     is_own_given = {"hostName"} & (agent.section.entries.keys() | agent.section.invalid_keys)
     if own_host is None or is_own_given or not is_registered(agent):

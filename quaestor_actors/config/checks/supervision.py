@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from quaestor_actors.core.keys.cluster import ClusterKeys
 
 _SHORTEST_JITTER_SAMPLE: Final = 0.0
-"""The random number that gives the shortest backoff delay."""
+"""The value of the random jitter at which the backoff delay is shortest."""
 
 
 def check_supervision(agent: AgentSection, report: ConfigReport) -> None:
@@ -44,7 +44,7 @@ def check_supervision(agent: AgentSection, report: ConfigReport) -> None:
 
 
 def _check_never_run_twice(agent: AgentSection, report: ConfigReport) -> None:
-    """Report keys that ask for a second process of an agent with `neverRunTwice`."""
+    """Report settings that would start a second process of an agent with `neverRunTwice`."""
     section, keys = agent.section, agent.section.keys
     if keys.max_surge:
         message = "contradicts neverRunTwice: a successor is a second process of its member; remove one of them"
@@ -56,7 +56,10 @@ def _check_never_run_twice(agent: AgentSection, report: ConfigReport) -> None:
 
 
 def _check_permanent_agent_keys(section: ConfigSection[AgentKeys], report: ConfigReport) -> None:
-    """Report keys that wait for members to end for good, which permanent ones never do. OTP refuses the same."""
+    """Report `significant` and `autoShutdown` on an agent whose members are always restarted.
+
+    These keys wait for members to end for good, which permanent ones never do. OTP refuses the same.
+    """
     message = "members with restart permanent never end for good; set restart to transient or temporary"
     if section.keys.significant:
         report.add_error(section.locate_key("significant"), message)
@@ -65,7 +68,7 @@ def _check_permanent_agent_keys(section: ConfigSection[AgentKeys], report: Confi
 
 
 def _warn_of_unreachable_intensity(section: ConfigSection[AgentKeys], report: ConfigReport) -> None:
-    """Warn of an intensity that the agent can never exceed, because of the delays between restarts."""
+    """Warn if the backoff delays keep an agent from ever exceeding its restart `intensity`."""
     keys = section.keys
     used = {
         "intensity",
@@ -98,7 +101,10 @@ def _warn_of_unreachable_intensity(section: ConfigSection[AgentKeys], report: Co
 
 
 def _count_max_restarts(limit: int, keys: AgentKeys) -> int:
-    """Return the number of restarts within the period if every member ends at once; stop counting above the limit."""
+    """Return how many restarts fit into `periodSeconds` if every member exits immediately.
+
+    Counting stops above `limit`.
+    """
     backoff = build_spec(Backoff, keys)
     restarts, elapsed_s = 1, 0.0
     while restarts * keys.process_count <= limit:

@@ -1,4 +1,4 @@
-"""Finds this machine among several hosts, and its address to listen on."""
+"""Finds which of the configured hosts is this machine, and the address that it should listen on."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ if TYPE_CHECKING:
 
 
 class NotThisHostError(Exception):
-    """Raised when no host name belongs to this machine, or several do; the text is the message for the user."""
+    """Raised when none of the configured hosts is this machine, or several are.
+
+    The text is the message for the user.
+    """
 
     def __init__(self, text: str, *, may_be_temporary: bool = False) -> None:
         """Store the message, and whether the cause may only be that the network is not up yet."""
@@ -24,13 +27,16 @@ class NotThisHostError(Exception):
 
 
 def list_local_addresses() -> tuple[str, ...]:
-    """Return the addresses of this machine's interfaces, without those that need a zone (IPv6 link-local)."""
+    """Return the IP addresses of this machine's interfaces, except IPv6 link-local ones.
+
+    Those would need a zone.
+    """
     found = (address.address for addresses in psutil.net_if_addrs().values() for address in addresses)
     return tuple(sorted(address for address in found if _is_ip_address(address) and "%" not in address))
 
 
 def resolve_addresses(host: str) -> tuple[str, ...]:
-    """Return the addresses to which this machine resolves a name; empty if it cannot be resolved."""
+    """Resolve a host name to its IP addresses, or return an empty tuple if it cannot be resolved."""
     if host.lower() == "localhost":
         # Some systems put ::1 first, but programs that listen on one address use this one.
         return ("127.0.0.1",)
@@ -45,7 +51,7 @@ def resolve_addresses(host: str) -> tuple[str, ...]:
 
 
 def select_listen_address(host: str, *, addresses: tuple[str, ...], local_ips: tuple[str, ...]) -> str:
-    """Return the address to listen on for a name of this machine.
+    """Return the local IP address to listen on for a host name that refers to this machine.
 
     Args:
         host: the name.
@@ -72,7 +78,7 @@ def identify_this_host(
     local_ips: tuple[str, ...],
     remedy: str = "choose one in hostName",
 ) -> tuple[str, str]:
-    """Return the host that is this machine, and its address to listen on.
+    """Return the name of the configured host that is this machine, and the address to listen on.
 
     Args:
         hosts: the names of the hosts, with their addresses from `resolve_addresses`.
@@ -124,7 +130,7 @@ def _check_reachable(host: str, address: str, hosts: Mapping[str, tuple[str, ...
 
 
 def _select_local_address(addresses: tuple[str, ...], local_ips: tuple[str, ...]) -> str | None:
-    """Return this machine's address among several, preferably one that other hosts can reach."""
+    """Return one of `addresses` that belongs to this machine, preferably not a loopback address."""
     known = {ipaddress.ip_address(address) for address in local_ips}
     own = [address for address in addresses if _is_loopback(address) or ipaddress.ip_address(address) in known]
     return min(own, key=_is_loopback, default=None)

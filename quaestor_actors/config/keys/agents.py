@@ -25,20 +25,26 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentSection:
-    """One agent as the file gives it."""
+    """The section of the configuration file that defines one agent."""
 
     section: ConfigSection[AgentKeys]
     agent_type: str
-    """The type of the agent; empty if it is missing or invalid, which is already reported."""
+    """The agent's name, such as `Worker`, or an empty string if it is missing or invalid.
+
+    That error has already been reported.
+    """
     type_place: PlaceInFile
-    """The place of the agent's type: a value in the list form, a key in the mapping form."""
+    """The position of the agent's type in the configuration file.
+
+    The type is a value in the list form of `agents`, and a key in the mapping form.
+    """
     hosts: tuple[str, ...] = ()
-    """Names of the hosts to which the agent is pinned; empty: it runs on every host."""
+    """The names of the hosts to which the agent is pinned, or an empty tuple if it runs on every host."""
     floating_spec: Floating | None = None
     runs_on_this_host: bool = True
     """Whether the agent runs, or may run, on this host."""
     has_cookie_tls: bool = False
-    """Whether the agent is the etcd of `clusterConfig.etcd`."""
+    """Whether the agent is the etcd of `clusterConfig.etcd`, whose TLS is derived from the cookie."""
 
     @property
     def is_builtin_balancer(self) -> bool:
@@ -49,7 +55,10 @@ class AgentSection:
 def read_agents(
     entry: KeyEntry | None, report: ConfigReport, defaults: Mapping[str, KeyEntry] = MappingProxyType({})
 ) -> tuple[AgentSection, ...]:
-    """Read all agents, in either form and with the entries of `agentDefaults`; report the errors of each."""
+    """Read all agents with `agentDefaults` applied, and report their errors.
+
+    `agents` may be a list or a mapping.
+    """
     if entry is None:
         return ()
     if isinstance(entry.node, yaml.MappingNode) and _is_one_agent(entry.node):
@@ -72,7 +81,10 @@ def read_agents(
 
 
 def _is_one_agent(node: yaml.MappingNode) -> bool:
-    """Return whether a mapping has the keys of one agent, where a mapping from name to agent is expected."""
+    """Return whether the value of `agents` wrongly holds the keys of a single agent.
+
+    A mapping from name to agent is expected there.
+    """
     return any(
         isinstance(value, yaml.ScalarNode) and isinstance(key, yaml.ScalarNode) and key.value.lower() == "agenttype"
         for key, value in node.value
@@ -101,7 +113,7 @@ def _read_list_item_agent(
 
 
 def _find_wrapping_name(node: yaml.Node) -> str:
-    """Return the name of a list item that is written as `NAME: {...}`; empty for an ordinary item."""
+    """Return NAME if an item of the `agents` list is wrongly written as `NAME: {...}`, or else ""."""
     if not isinstance(node, yaml.MappingNode) or len(node.value) != 1:
         return ""
     key, value = node.value[0]

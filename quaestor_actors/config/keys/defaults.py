@@ -1,4 +1,4 @@
-"""`agentDefaults`: the keys that every agent gets, unless it has its own or they do not fit it."""
+"""Applies `agentDefaults` to each agent, except for keys that it sets itself or that do not fit it."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _KEYS_MERGED_BY_NAME: Final = frozenset({"environmentVariables", "rlimits"})
 
 
 def read_defaults(entry: KeyEntry | None, report: ConfigReport) -> dict[str, KeyEntry]:
-    """Return the entries of `agentDefaults` that have no error; report the others."""
+    """Return the valid entries of `agentDefaults`, and report the invalid ones."""
     if entry is None:
         return {}
     section = read_section(entry.node, AgentKeys, report=report, place=entry.value_place)
@@ -34,7 +34,9 @@ def read_defaults(entry: KeyEntry | None, report: ConfigReport) -> dict[str, Key
 
 
 def with_defaults(own: Mapping[str, KeyEntry], *, defaults: Mapping[str, KeyEntry], name: str) -> dict[str, KeyEntry]:
-    """Return an agent's entries with the defaults that fit it. An agent's key without a value cancels a default.
+    """Return an agent's entries merged with the `agentDefaults` that apply to it.
+
+    An agent's key without a value cancels a default.
 
     Args:
         own: the agent's entries.
@@ -77,7 +79,7 @@ def _find_conflicting_keys(own: Mapping[str, KeyEntry], defaults: Mapping[str, K
 
 
 def _merge_with_default(key: str, default: KeyEntry, own: KeyEntry) -> KeyEntry:
-    """Return an agent's own entry, merged with the default if the key allows both."""
+    """Return an agent's entry for a key, merged with the default if the key's values can be combined."""
     first, node = default.node, own.node
     if key in _KEYS_MERGED_BY_NAME and isinstance(node, yaml.MappingNode):
         fold = str if key == "environmentVariables" else str.lower
@@ -92,7 +94,7 @@ def _merge_with_default(key: str, default: KeyEntry, own: KeyEntry) -> KeyEntry:
 
 
 def _remove_self_dependency(entry: KeyEntry, name: str) -> KeyEntry:
-    """Return `dependsOn` without an agent, which cannot wait for itself."""
+    """Return the default `dependsOn` without the agent `name`, since it cannot depend on itself."""
     node = entry.node
     is_mapping = isinstance(node, yaml.MappingNode)
     kept = [each for each in node.value if (each[0] if is_mapping else each).value.lower() != name.lower()]

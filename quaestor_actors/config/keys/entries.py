@@ -11,24 +11,24 @@ from quaestor_actors.config.yaml.values import format_safe_excerpt
 
 
 def join_key_path(path: str, key: str) -> str:
-    """Return the path of a key below a path."""
+    """Append a key to a dotted key path, such as `agents.Worker`."""
     return f"{path}.{format_safe_excerpt(key)}" if path else format_safe_excerpt(key)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyEntry:
-    """One key of a mapping and its value."""
+    """One key of a YAML mapping, with its value and the positions of both in the file."""
 
     key_place: PlaceInFile
     value_place: PlaceInFile
     node: yaml.Node
 
     def locate_item(self, index: int) -> PlaceInFile:
-        """Return the place in the file of an item of a list."""
+        """Return the position in the file of the item at `index` in this entry's list."""
         return locate_node(self.node.value[index], f"{self.value_place.path}[{index}]")
 
     def find_child(self, name: str) -> KeyEntry:
-        """Return the entry of a mapping under a name, or the item of a list with that text, in any case.
+        """Return the mapping entry or list item called `name` inside this entry's value, ignoring case.
 
         Raises:
             KeyError: there is no such entry or item.

@@ -1,4 +1,4 @@
-"""Fills the fields of a specification with the values of keys, as their declarations say."""
+"""Builds specification objects by copying each configuration key's value to its declared field."""
 
 from __future__ import annotations
 
@@ -14,7 +14,9 @@ SpecT = TypeVar("SpecT")
 def build_spec(
     spec_class: Callable[FieldsP, SpecT], keys: SectionKeys, /, *args: FieldsP.args, **computed: FieldsP.kwargs
 ) -> SpecT:
-    """Return a specification with the computed fields, and the value of its key in each other field that has one.
+    """Build a specification from the values of configuration keys and from the `computed` fields.
+
+    Each field that is not computed gets the value of its key, if it has one.
 
     A key whose value has keys of its own is not copied.
     """

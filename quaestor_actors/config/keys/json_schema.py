@@ -17,7 +17,7 @@ from quaestor_actors.core.spec import Condition
 from quaestor_actors.util.json_types import Json, JsonObject
 
 _DIALECT: Final = "http://json-schema.org/draft-07/schema#"
-"""The newest dialect that editors support for YAML."""
+"""The URI of the JSON Schema version in use, the newest one that editors support for YAML."""
 
 _DEFINITION_NAMES: Final[Mapping[type[SectionKeys], str]] = {
     cluster.ClusterKeys: "clusterConfig",
@@ -37,7 +37,7 @@ _DEFINITION_NAMES: Final[Mapping[type[SectionKeys], str]] = {
     balancer.BalancingKeys: "service",
 }
 
-# The rules are as lenient as the reader: numbers and booleans as text and in quotes, a single value for a list.
+# The schemas are as lenient as the reader: numbers and booleans as text and in quotes, a single value for a list.
 _TEXT_TYPES: Final = ["string", "number", "boolean"]
 _TEXT_RULE: Final[JsonObject] = {"type": _TEXT_TYPES}
 _INTEGER_PATTERN: Final = r"^\s*[-+]?[0-9][0-9_]*(\.0*)?\s*$"
@@ -46,7 +46,10 @@ _PORTS_PATTERN: Final = r"[0-9]{1,5}(\s*-\s*[0-9]{1,5})?"
 
 
 def build_json_schema(*, is_cluster_file: bool) -> JsonObject:
-    """Return the schema of the cluster's or the balancer's file. It requires no keys, as their case is free."""
+    """Return the JSON schema of the cluster's or the balancer's configuration file.
+
+    It marks no key as required, because keys may be written in any case.
+    """
     agent_rule = _build_reference(agent.AgentKeys)
     # One file may have both sections.
     sections: dict[str, Json] = {
@@ -90,7 +93,10 @@ def _build_definition(kind: type[SectionKeys]) -> JsonObject:
 
 
 def _build_properties(rules: JsonObject, *, at: str) -> JsonObject:
-    """Return the keywords for a mapping with these keys in any case; editors suggest the spelling given here."""
+    """Return the part of a schema that accepts the given keys, in upper or lower case, and no others.
+
+    Editors suggest the spelling given here.
+    """
     return {
         "properties": rules,
         "patternProperties": {_build_other_case_pattern(key): {"$ref": f"{at}/properties/{key}"} for key in rules},
@@ -149,7 +155,7 @@ def _build_number_rule(bounds: value_types.Bounds, *, is_whole: bool) -> JsonObj
 
 
 def _allow_variables(rule: JsonObject) -> JsonObject:
-    """Return a rule that also takes text with `{env:NAME}`, whose value only the launcher knows."""
+    """Return a schema that also accepts text with `{env:NAME}`, whose value only the launcher knows."""
     changed = dict(rule)
     for keyword, value in rule.items():
         match keyword, value:
@@ -163,14 +169,17 @@ def _allow_variables(rule: JsonObject) -> JsonObject:
 
 
 def _allow_null(rule: JsonObject) -> JsonObject:
-    """Return a rule that also takes an empty value, which means the same as no key."""
+    """Return a schema that also accepts an empty value, which means the same as omitting the key."""
     keyword, null = ("type", "null") if "type" in rule else ("anyOf", {"type": "null"})
     choices = rule[keyword]
     return {**rule, keyword: [*choices, null] if isinstance(choices, list) else [choices, null]}
 
 
 def _build_enum_rule(*words: str) -> JsonObject:
-    """Return the rule that accepts one of `words` in any case; editors suggest the spelling given here."""
+    """Return the schema that accepts one of `words`, ignoring case.
+
+    Editors suggest the spelling given here.
+    """
     return {"anyOf": [{"enum": list(map(str, words))}, {"type": "string", "pattern": _build_any_case_pattern(*words)}]}
 
 
@@ -182,7 +191,10 @@ def _build_any_case_pattern(*words: str) -> str:
 
 
 def _build_other_case_pattern(word: str) -> str:
-    """Return the pattern of all spellings but the given one, for which editors would report each error twice."""
+    """Return a regular expression that matches `word` in any case except exactly as it is given.
+
+    For the given spelling, editors would report each error twice.
+    """
     return f"^(?!{word}$){_build_any_case_pattern(word)[1:]}"
 
 
@@ -227,4 +239,4 @@ _RULES_BY_TYPE: Final[Mapping[object, JsonObject]] = {
         "additionalProperties": False,
     },
 }
-"""The rules of plain types, and of those whose rules do not follow from their parts."""
+"""The JSON schema of each value type that is plain, or cannot be derived from the type's parts."""

@@ -32,17 +32,20 @@ _BOUNDS_BY_ERROR_TYPE: Final = {
     "less_than_equal": ("le", "a number not above"),
 }
 _SIMILARITY_THRESHOLD: Final = 0.7
-"""The similarity, 0 to 1, of a misspelt key. `prot` and `port` are above it, `secrets` and `useTLS` below."""
+"""The similarity, from 0 to 1, at which an unknown key counts as a typo of a known one.
+
+`prot` and `port` are above it, and `secrets` and `useTLS` are below.
+"""
 
 _MAX_LISTED_KEYS: Final = 20
-"""The maximum number of keys that a message lists."""
+"""The maximum number of known keys that the message for an unknown key lists."""
 
 _MAX_LISTED_NAMES: Final = 8
-"""The maximum number of names that a message lists."""
+"""The maximum number of names that an error message lists before it abbreviates with `...`."""
 
 
 def describe_validation_error(error: ErrorDetails, node: yaml.Node) -> str:
-    """Return the message for an error of pydantic about the value at a node."""
+    """Return the user's error message for a pydantic validation error in a YAML value."""
     kind = error["type"]
     if kind == "rule":
         return error["msg"]
@@ -87,13 +90,19 @@ def _list_text_items(node: yaml.SequenceNode) -> list[str]:
 
 
 def _suggest_our_value(words: str, node: yaml.Node) -> str:
-    """Return a hint with our equivalent of another tool's value, if that is among the expected values."""
+    """Return a hint with quaestor's word for a value that the user wrote as another tool spells it.
+
+    There is a hint only if that word is among the expected values.
+    """
     ours = find_value_for_synonym(node.value, re.findall(r"\w+", words)) if isinstance(node, yaml.ScalarNode) else None
     return "" if ours is None else f" (write {ours})"
 
 
 def suggest_key_syntax(node: yaml.Node) -> str:
-    """Return a hint at the right form of `name:demo` and `name = demo`; empty: the text is not of that kind."""
+    """Return a hint to write `name: demo` for text like `name:demo` or `name = demo`.
+
+    Return an empty string for any other text.
+    """
     found = re.match(r"([A-Za-z]\w*)\s*[:=]\s*(\S.*)", node.value) if isinstance(node, yaml.ScalarNode) else None
     return "" if found is None else f" (write {format_safe_excerpt(f'{found[1]}: {found[2]}')})"
 
@@ -104,14 +113,17 @@ def format_name_list(names: Sequence[str]) -> str:
 
 
 def suggest_known_name(name: str, known: Sequence[str]) -> str:
-    """Return a hint at the known name that is similar to an unknown one, else a list of the known names."""
+    """Return a "did you mean" hint for an unknown name, or a list of the known names if none is close."""
     by_lower = {each.lower(): each for each in known}
     close = get_close_matches(name.lower()[:100], by_lower, n=1)
     return f"did you mean {by_lower[close[0]]}?" if close else f"known are {format_name_list(known)}"
 
 
 def guess_intended_key(key: str, known: tuple[str, ...]) -> str | None:
-    """Return the known key that is similar to an unknown one, or has that name in other tools; None: there is none."""
+    """Return the known key that the user probably meant by an unknown key, or None.
+
+    It is a key that is spelled similarly, or one that has the unknown name in other tools.
+    """
     if ours := find_key_for_synonym(key, known):
         return ours
     by_lower = {name.lower(): name for name in known}

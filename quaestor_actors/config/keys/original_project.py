@@ -1,6 +1,6 @@
-"""Translates keys that only the original project has into the keys of this project.
+"""Translates legacy configuration keys, from the original .NET Quaestor, to this project's keys.
 
-The nodes keep their places, so messages name the lines that the user wrote.
+The nodes keep their positions in the file, so messages name the lines that the user wrote.
 """
 
 from __future__ import annotations
@@ -24,10 +24,13 @@ _IGNORED_KEY_WARNINGS: Final = {
     "logging": "has no effect; use clusterConfig.logLevel",
     "bootstrapcluster": "has no effect; remove it",
 }
-"""The warning for each top-level key that only .NET or the original project's first release reads."""
+"""The warning for each ignored legacy key at the top level of a file.
+
+Only .NET or the original project's first release reads these keys.
+"""
 
 _BALANCER_PROGRAM_PATTERN: Final = re.compile(r"(?:.*[\\/])?quaestor(?:-loadbalancer)?\.exe", re.IGNORECASE)
-"""The pattern of the paths of the original project's balancer programs."""
+"""The pattern of a path to the Windows balancer executable of the original .NET project."""
 
 _PROCESS_KEYS: Final = frozenset(
     {"executablepath", "commandlinearguments", "environmentvariables", "recyclingintervalhours"}
@@ -35,7 +38,7 @@ _PROCESS_KEYS: Final = frozenset(
 
 
 def translate_original_keys(root: yaml.Node, report: ConfigReport, *, starts_agents: bool) -> yaml.Node:
-    """Return a document with the keys of this project; warn of keys without effect.
+    """Return a YAML document with its legacy keys translated, and warn of keys without effect.
 
     Args:
         root: the document; it is not changed.
@@ -73,7 +76,7 @@ def translate_original_keys(root: yaml.Node, report: ConfigReport, *, starts_age
 
 
 def _translate_agents(node: yaml.Node, recycling_hours: NodePairs, path: str, report: ConfigReport) -> yaml.Node:
-    """Translate the agents of a document, and keep their form: a list or a mapping."""
+    """Translate the legacy keys of all agents, keeping `agents` as a list or as a mapping."""
     if isinstance(node, yaml.MappingNode):
         named = [
             (
@@ -96,7 +99,10 @@ def _translate_agents(node: yaml.Node, recycling_hours: NodePairs, path: str, re
 def _translate_agent(
     node: yaml.Node, name: str, recycling_hours: NodePairs, path: str, report: ConfigReport
 ) -> yaml.Node:
-    """Translate an agent. `recycling_hours` is the original's key with one recycling interval for all agents."""
+    """Return an agent's YAML node with its legacy keys translated.
+
+    `recycling_hours` is the original project's key with one recycling interval for all agents.
+    """
     if not isinstance(node, yaml.MappingNode):
         return node
     agent_type = _get_scalar_text(_find_value(node, "agenttype")) or name
@@ -129,7 +135,7 @@ def _find_value(node: yaml.Node, name: str) -> yaml.Node | None:
 
 
 def _is_default_wait(pair: tuple[yaml.Node, yaml.Node]) -> bool:
-    """Return whether an entry is `startupWaitSeconds: 0`, which means the default in the original project."""
+    """Return whether a YAML entry is `startupWaitSeconds: 0`, the legacy way to ask for the default."""
     key, value = pair
     return (
         _get_lowercase_key(key) == "startupwaitseconds"

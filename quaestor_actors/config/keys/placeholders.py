@@ -1,4 +1,7 @@
-"""Distinguishes misspelt placeholders from braces that a program needs: `${HEAP}`, `{level}`, `/v1/{name}`, JSON."""
+"""Finds misspellings of the placeholders `{HostName}` and `{Port}` in a member's settings.
+
+Braces that a program needs are left alone: `${HEAP}`, `{level}`, `/v1/{name}` and JSON.
+"""
 
 from __future__ import annotations
 
@@ -12,11 +15,14 @@ _PLACEHOLDER_PATTERN: Final = re.compile(r"(?<![{$])\{([A-Za-z][\w-]*)\}", re.AS
 _DOLLAR_PLACEHOLDER_PATTERN: Final = re.compile(r"\$(\{HostName\}|\{Port\})")
 
 _SIMILARITY_THRESHOLD: Final = 0.82
-"""The similarity, 0 to 1, of a misspelling. `Ports` and `Hostnam` are above it, `Part` and `UserName` below."""
+"""The similarity, from 0 to 1, above which a name counts as a misspelt placeholder.
+
+`Ports` and `Hostnam` are above it, and `Part` and `UserName` are below.
+"""
 
 
 def find_misspelt_placeholder(text: str) -> tuple[str, str] | None:
-    """Return a misspelt placeholder and its probable correction; None: there is none."""
+    """Return the first misspelt placeholder in a text and its correction, or None if there is none."""
     if found := _DOLLAR_PLACEHOLDER_PATTERN.search(text):
         return found[0], found[1]
     for found in _PLACEHOLDER_PATTERN.finditer(text):
@@ -27,7 +33,10 @@ def find_misspelt_placeholder(text: str) -> tuple[str, str] | None:
 
 
 def _is_misspelling(name: str, known: str) -> bool:
-    """Return whether a name is an anagram of a placeholder in any case, or is similar and begins with a capital."""
+    """Return whether `name` is probably a misspelling of the placeholder `known`.
+
+    It is if it is an anagram in any case, or if it is similar and begins with a capital.
+    """
     normalized_name, ours = re.sub("[^a-z]", "", name.lower()), known.lower()
     if sorted(normalized_name) == sorted(ours) and normalized_name[0] == ours[0]:
         return True

@@ -17,7 +17,10 @@ if TYPE_CHECKING:
 
 
 def read_plain_data(node: yaml.Node, path: str, report: ConfigReport) -> Json:
-    """Return a node as plain data, with real lists; report repeated names, and what JSON cannot hold."""
+    """Convert a YAML node to JSON data, and report duplicate keys and values that JSON cannot hold.
+
+    Sequences become real lists.
+    """
     if isinstance(node, yaml.SequenceNode):
         return [read_plain_data(item, f"{path}[{at}]", report) for at, item in enumerate(node.value)]
     if not isinstance(node, yaml.MappingNode):

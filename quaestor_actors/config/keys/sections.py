@@ -1,4 +1,4 @@
-"""Reads a YAML mapping into validated keys that know their places.
+"""Reads a YAML mapping into validated values that remember their positions in the file.
 
 A wrong value is reported and then left out. So the rules between values can still be checked on the rest, and one run
 reports all errors.
@@ -34,39 +34,45 @@ if TYPE_CHECKING:
 KeysT = TypeVar("KeysT", bound=SectionKeys)
 
 _KEYS_WITH_UNIQUE_NAMES: Final = frozenset({"environmentVariables", "rlimits", "dependsOn"})
-"""Keys whose values hold names that must be unique."""
+"""The configuration keys whose value is a list or mapping in which no name may appear twice."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigSection(Generic[KeysT]):
-    """A mapping of the file, with its keys validated."""
+    """One mapping of a configuration file, such as `clusterConfig`, with its validated values."""
 
     keys: KeysT
     """The validated values, with the default where a key is missing or invalid."""
     entries: dict[str, KeyEntry]
-    """The keys in the file, right or wrong, in their proper spelling; without keys that have no value."""
+    """The YAML entry of each key that the file sets, valid or not, by the key's canonical spelling.
+
+    Keys that have no value are left out.
+    """
     invalid_keys: frozenset[str]
-    """The keys that have an error or are probably misspelt. Rules that need them cannot be checked."""
+    """The keys that have an invalid value or are probably misspelt.
+
+    Rules that need these keys cannot be checked.
+    """
     place: PlaceInFile
-    """The place of the mapping; if it is missing, the place where it belongs."""
+    """The position of this section in the file, or the position where it belongs if it is missing."""
 
     def locate_key(self, key: str) -> PlaceInFile:
-        """Return the place of a key's value in the file; if the key is missing, the place of the mapping."""
+        """Return the position of a key's value in the file, or that of the section if the key is missing."""
         return self.entries[key].value_place if key in self.entries else self.place
 
     def format_key_path(self, key: str) -> str:
-        """Return the dotted path by which messages name a key."""
+        """Return a key's full dotted path for error messages, such as `clusterConfig.name`."""
         return join_key_path(self.place.path, key)
 
 
 def read_entries(
     node: yaml.Node, known_keys: tuple[str, ...] | None, *, report: ConfigReport, path: str
 ) -> dict[str, KeyEntry]:
-    """Return the entries of a mapping by the proper spelling of their keys; report wrong keys.
+    """Return a YAML mapping's entries by canonical key name, and report unknown and duplicate keys.
 
     Args:
         node: the mapping; another node is an error.
-        known_keys: the valid keys, which may be in any case; None: every key is valid.
+        known_keys: the valid keys, which may be in any case, or None if every key is valid.
         report: collects the errors.
         path: the name of the mapping in messages.
     """
@@ -106,7 +112,9 @@ def read_section(
     place: PlaceInFile,
     add_defaults: Callable[[dict[str, KeyEntry]], dict[str, KeyEntry]] = dict,
 ) -> ConfigSection[KeysT]:
-    """Read a mapping with the declared keys; a node of None reads as an empty mapping.
+    """Read a YAML mapping, and validate it against the keys that the class `kind` declares.
+
+    A node of None reads as an empty mapping.
 
     Args:
         node: the mapping.
@@ -139,7 +147,10 @@ def read_section(
 
 
 def _should_keep_as_text(key: str, node: yaml.Node) -> bool:
-    """Return whether to keep a value as text. A umask of 18 may be 022 that a program has converted."""
+    """Return whether a key's value stays text, instead of being parsed as a number or boolean.
+
+    Only a `umask` without a leading zero is parsed: 18 may be 022 that a program has converted.
+    """
     return key != "umask" or (isinstance(node, yaml.ScalarNode) and node.value.startswith("0"))
 
 
@@ -152,7 +163,7 @@ def _expand_list_shorthand(key: str, entry: KeyEntry, kind: type[SectionKeys]) -
 
 
 def _report_duplicate_names(entries: dict[str, KeyEntry], report: ConfigReport) -> frozenset[str]:
-    """Report duplicate names, and return the keys that have them."""
+    """Report names that appear twice in a value such as `rlimits`, and return the affected keys."""
     before, broken = len(report.errors), set()
     for key in _KEYS_WITH_UNIQUE_NAMES & entries.keys():
         # Names of variables are the only ones where case matters.
@@ -170,7 +181,10 @@ def _report_duplicate_names(entries: dict[str, KeyEntry], report: ConfigReport) 
 
 
 def _iter_names(entry: KeyEntry, report: ConfigReport) -> Iterator[tuple[PlaceInFile, str]]:
-    """Yield the keys of a mapping, or the items of a list, that are text; report other keys."""
+    """Yield the names in an entry's value, which are the keys of a mapping or the items of a list.
+
+    Names that are not text are skipped, and reported if they are keys.
+    """
     if isinstance(entry.node, yaml.MappingNode):
         for node, _ in entry.node.value:
             place = locate_node(node, entry.value_place.path)
@@ -187,7 +201,7 @@ def _iter_names(entry: KeyEntry, report: ConfigReport) -> Iterator[tuple[PlaceIn
 def _report_wrong_values(
     kind: type[KeysT], values: dict[str, Value], *, entries: dict[str, KeyEntry], report: ConfigReport
 ) -> frozenset[str]:
-    """Report values that break the rules of their types, and return their keys."""
+    """Report the values that fail pydantic's validation, and return their keys."""
     try:
         validate_keys(kind, values)
     except ValidationError as errors:
@@ -202,7 +216,7 @@ def _report_wrong_values(
 
 
 def _locate_validation_error(entry: KeyEntry, error: ErrorDetails) -> tuple[PlaceInFile, yaml.Node]:
-    """Return the node that an error is about, and its place."""
+    """Return the position in the file and the YAML node that a pydantic error refers to."""
     place, node = entry.value_place, entry.node
     of_key = error["loc"][2:] == ("[key]",)
     for step in error["loc"][1:2]:

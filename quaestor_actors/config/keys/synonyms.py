@@ -1,4 +1,6 @@
-"""Names for our keys and values in other tools: supervisord, systemd, Docker Compose, Kubernetes, pm2, circus.
+"""Maps other tools' names for keys and values to quaestor's, for hints in error messages.
+
+The tools are supervisord, systemd, Docker Compose, Kubernetes, pm2 and circus.
 
 Messages suggest the right key for them. The reader does not accept them, as their meanings often differ a little.
 """
@@ -145,17 +147,17 @@ _VALUES_BY_SYNONYM: Final = _index_by_synonym(_SYNONYMS_BY_VALUE)
 
 
 def find_key_for_synonym(name: str, known: Container[str]) -> str | None:
-    """Return the known key that has this name in other tools; None: there is none."""
+    """Return the key in `known` that other tools call `name`, or None if there is none."""
     return _find_first_known(_KEYS_BY_SYNONYM, name, known)
 
 
 def find_value_for_synonym(word: str, known: Container[str]) -> str | None:
-    """Return the known value of a key that has this name in other tools; None: there is none."""
+    """Return the value in `known` that other tools call `word`, or None if there is none."""
     return _find_first_known(_VALUES_BY_SYNONYM, word, known)
 
 
 def find_advice_for_key(name: str) -> str | None:
-    """Return advice on another tool's key that has no counterpart here; None: the key is unknown."""
+    """Return advice for another tool's key that quaestor has no equivalent of, or None if unknown."""
     return next(iter(_ADVICE_BY_FOREIGN_KEY.get(_normalize_name(name), ())), None)
 
 

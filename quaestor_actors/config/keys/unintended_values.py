@@ -25,18 +25,21 @@ if TYPE_CHECKING:
     from quaestor_actors.config.keys.entries import KeyEntry
 
 _COMMAND_KEYS: Final = frozenset({"commandLineArguments", "probeCommand"})
-"""Keys whose values are split into words as a shell does."""
+"""The configuration keys whose values are split into words as a shell does."""
 
 _PATH_KEY_PATTERN: Final = re.compile(r".*(?:Path|Directory|File|ertificate)")
-"""The pattern of the keys that take a path."""
+"""The pattern of the names of configuration keys whose value is a path."""
 
 _NAME_KEYS: Final = frozenset({"name", "agentType", "serviceNames"})
-"""Keys whose values people also type elsewhere: in commands, on other hosts, in clients."""
+"""The keys whose values are names that users also type in commands, on other hosts or in clients."""
 
 _SHELL_TOKEN_PATTERN: Final = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\.|[^ \t\r\n'"\\]""", re.DOTALL)
 _SHELL_WORD: Final = re.compile(rf"(?:{_SHELL_TOKEN_PATTERN.pattern})+", re.DOTALL)
 _LOST_BACKSLASH: Final = re.compile(r"""\\[^\s\\"'$`!#&()*;<>?\[\]{}|~^]""")
-"""A backslash that no shell needs, so the user probably wants it in the value."""
+"""The pattern of a backslash before an ordinary character, which shell-style splitting drops.
+
+No shell needs it there, so the user probably wants it in the value.
+"""
 
 _TYPOGRAPHIC_DOUBLE_QUOTES: Final = "\u201c\u201d\u201e\u00ab\u00bb"
 _TYPOGRAPHIC_SINGLE_QUOTES: Final = "\u2018\u2019\u201a"
@@ -46,7 +49,10 @@ _ASCII_BY_TYPOGRAPHIC: Final = {
     **dict.fromkeys(_TYPOGRAPHIC_SINGLE_QUOTES, "'"),
     **dict.fromkeys(_TYPOGRAPHIC_DASHES, "--"),
 }
-"""The ASCII equivalent of each character that office programs and web pages substitute for a typed one."""
+"""The ASCII equivalent of each typographic quote and dash.
+
+Office programs and web pages substitute these characters for the typed ones.
+"""
 
 _IN_TYPOGRAPHIC_QUOTES: Final = re.compile(
     f"[{_TYPOGRAPHIC_DOUBLE_QUOTES}{_TYPOGRAPHIC_SINGLE_QUOTES}].*[{_TYPOGRAPHIC_DOUBLE_QUOTES}{_TYPOGRAPHIC_SINGLE_QUOTES}]",
@@ -54,10 +60,16 @@ _IN_TYPOGRAPHIC_QUOTES: Final = re.compile(
 )
 
 _ACCIDENTAL_COMMENT_PATTERN: Final = re.compile(r"[ \t]+#[^\s#]")
-"""A `#` without a space behind it, as in colours, channels and passwords. Comments usually have the space."""
+"""The pattern of a `#` that starts a YAML comment, but was probably meant as part of the value.
+
+It has no space behind it, as in colours, channels and passwords. Comments usually have the space.
+"""
 
 _UNESCAPED_WINDOWS_PATH: Final = re.compile(r"\b[A-Za-z]:[\a\b\t\n\v\f\r\x1b]")
-"""A Windows path in double quotes, where `\\t` is a tab."""
+"""The pattern of a Windows path whose backslash YAML has turned into a control character.
+
+That happens in double quotes, where `\\t` is a tab.
+"""
 
 _USUAL_VARIABLES: Final = frozenset(
     {"HOME", "HOSTNAME", "LD_LIBRARY_PATH", "LOGNAME", "PATH", "PWD", "PYTHONPATH", "SHELL", "TMPDIR", "USER"}
@@ -66,7 +78,7 @@ _VARIABLE_REFERENCE_PATTERN: Final = re.compile(r"\$(?:\{(\w+)\}|(\w+))", re.ASC
 
 
 def warn_of_unintended_values(entries: Mapping[str, KeyEntry], report: ConfigReport) -> None:
-    """Warn of values of one mapping that are valid, but probably not intended.
+    """Warn of the values in a YAML mapping that are valid, but probably not intended.
 
     Args:
         entries: the entries of the mapping, by the proper spelling of their keys.
@@ -96,7 +108,7 @@ def warn_of_unintended_values(entries: Mapping[str, KeyEntry], report: ConfigRep
 
 
 def _iter_scalars(entry: KeyEntry) -> Iterator[tuple[PlaceInFile, yaml.ScalarNode]]:
-    """Yield the scalar of an entry, or those in its list or mapping, with their places."""
+    """Yield each scalar in an entry's value with its position, including those in a list or mapping."""
     if isinstance(entry.node, yaml.MappingNode):
         pairs = [pair for pair in entry.node.value if isinstance(pair[0], yaml.ScalarNode)]
         parts = [(value, f"{entry.value_place.path}.{format_safe_excerpt(key.value)}") for key, value in pairs]
@@ -110,7 +122,7 @@ def _iter_scalars(entry: KeyEntry) -> Iterator[tuple[PlaceInFile, yaml.ScalarNod
 
 
 def _read_text_after(node: yaml.ScalarNode) -> str:
-    """Return the next characters of the file after a value without quotes."""
+    """Return the characters that follow an unquoted value in the file."""
     end_position = node.end_mark
     return (
         ""
@@ -135,7 +147,10 @@ def _warn_of_typography(node: yaml.ScalarNode, place: PlaceInFile, report: Confi
 
 
 def _warn_of_shell_splitting(text: str, place: PlaceInFile, report: ConfigReport) -> None:
-    """Warn of characters that get lost, or fail to separate words, when a command is split."""
+    """Warn of backslashes, special spaces and typographic characters in a command line.
+
+    They get lost, or fail to separate words, when the command is split.
+    """
     for word in _SHELL_WORD.findall(text):
         pieces = _SHELL_TOKEN_PATTERN.findall(word)
         if any(_LOST_BACKSLASH.fullmatch(piece) for piece in pieces):

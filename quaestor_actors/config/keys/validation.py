@@ -17,7 +17,10 @@ KeysT = TypeVar("KeysT", bound=SectionKeys)
 
 
 def _build_model(kind: type[SectionKeys]) -> type[BaseModel]:
-    """Return the model of pydantic for a mapping. It has no defaults: the declarations supply them."""
+    """Build the pydantic model that validates one section of the configuration.
+
+    The model has no defaults, because the declarations of the keys supply them.
+    """
     value_types = kind.resolve_value_types()
     namespace = {
         "__module__": __name__,
@@ -32,7 +35,9 @@ _MODELS: Final = {kind: _build_model(kind) for kind in KEY_SECTIONS}
 
 
 def validate_keys(kind: type[KeysT], values: Mapping[str, object]) -> KeysT:
-    """Return the keys with these values, which have the spelling of the files as their names.
+    """Validate a section's values with pydantic, and return them as an instance of `kind`.
+
+    The names in `values` are spelled as in the files.
 
     Raises:
         pydantic.ValidationError: values break the rules of their types.

@@ -1,6 +1,6 @@
-"""The rules for the types of `quaestor_actors.core.keys.value_types`, as validators of pydantic.
+"""The pydantic validators for the types of configuration values in `core.keys.value_types`.
 
-A broken rule gives the expected value; `quaestor_actors.config.keys.messages` adds the value in the file.
+A validator's error gives the expected value; `quaestor_actors.config.keys.messages` adds the value in the file.
 """
 
 from __future__ import annotations
@@ -58,7 +58,10 @@ _MIN_CPUS = 0.01
 _MAX_RLIMIT = 2**63 - 1
 _MAX_UMASK = 0o777
 _MAX_DOMAIN_LENGTH = 100
-"""The maximum length of the domain. A DNS name has 253 characters at most, including scope and service."""
+"""The maximum length of the DNS server's `domain`.
+
+A DNS name has 253 characters at most, including scope and service.
+"""
 _DNS_LABEL_PATTERN = r"[a-z0-9_](?:[a-z0-9_-]{0,61}[a-z0-9_])?"
 _BROADCAST = ipaddress.IPv4Address("255.255.255.255")
 _ENDPOINT_PATTERN = r"(?:(?P<name>[^\[\]/:\s]+)|\[(?P<ip6>[0-9A-Fa-f:.]+)\]):(?P<port>\d{1,5})"
@@ -73,7 +76,7 @@ def _build_rule_error(sentence: str) -> PydanticCustomError:
 
 
 def _build_expected_error(what: str) -> PydanticCustomError:
-    """Return the error for a value whose message only needs the expected value."""
+    """Build a validation error that is reported as "expected `what`, found ..."."""
     return PydanticCustomError("expected", "{what}", {"what": what})
 
 
@@ -83,7 +86,10 @@ def format_alternatives(words: tuple[str, ...]) -> str:
 
 
 def find_name_error(text: str) -> str:
-    """Return the error in the name of an agent or a cluster; empty if it is valid. Names become file names."""
+    """Return why a text is not a valid name for an agent or a cluster, or an empty string if it is.
+
+    The rules exist because names become file names.
+    """
     if text.isprintable() and text == text.strip() and re.fullmatch(r"[^./-][^/]{0,59}", text):
         return ""
     rule = "1 to 60 printable characters without `/`, not starting with `.` or `-`"
@@ -110,7 +116,7 @@ def _to_boolean(value: object) -> object:
 
 
 def _to_optional_mapping(value: object) -> object:
-    """Return the mapping that `true` or `false` stands for."""
+    """Convert `true` to an empty mapping and `false` to None, for a section that can be switched on."""
     truth = _to_boolean(value)
     if isinstance(truth, bool):
         return {} if truth else None
@@ -277,7 +283,10 @@ def _validate_schedule(text: str) -> str:
 
 @cache
 def _list_time_zones() -> dict[str, str]:
-    """Return this machine's time zones by their lower-case names. Finding them opens hundreds of files."""
+    """Return this machine's time zones by their lower-case names.
+
+    Finding them opens hundreds of files.
+    """
     return {name.lower(): name for name in zoneinfo.available_timezones()}
 
 
@@ -441,7 +450,7 @@ def _parse_frontend_count(value: object) -> int:
 
 
 def _to_condition_mapping(value: object) -> object:
-    """Turn a list of agents into the equivalent mapping."""
+    """Convert `dependsOn` from a list of agents to a mapping in which each has the condition `serving`."""
     if not isinstance(value, tuple):
         return value
     if not all(isinstance(item, str) for item in value):
@@ -505,7 +514,7 @@ _VALIDATORS_BY_TYPE: Final[Mapping[object, tuple[object, ...]]] = {
 
 
 def add_validators(value_type: object) -> object:
-    """Return the type of a key's value with the validators for it and for its parts."""
+    """Return a value type annotated with its pydantic validators, and with those of its nested types."""
     origin, parts = get_origin(value_type), get_args(value_type)
     if origin is Annotated:
         return Annotated[add_validators(parts[0]), *_list_validators(value_type)]

@@ -20,29 +20,37 @@ if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
 
 _PLACEHOLDER_BODY_PATTERN: Final = r"env:(?P<name>\w*)(?::-(?P<default>(?:[^{}]|\{\w+\})*))?"
-"""The pattern of the text between the braces. A default may contain other placeholders, such as `{Port}`."""
+"""The pattern of `env:NAME:-default`, the text between the braces of a variable placeholder.
+
+A default may contain other placeholders, such as `{Port}`.
+"""
 _VARIABLE_PATTERN: Final = re.compile(
     rf"\{{(?P<literal>\{{env:[^{{}}]*\}})\}}|(?<!\$)\{{{_PLACEHOLDER_BODY_PATTERN}\}}", re.ASCII | re.IGNORECASE
 )
-"""The pattern of a variable placeholder. It skips `${env:NAME}`, which belongs to log4j, PowerShell and others."""
+"""The pattern of a placeholder such as `{env:NAME}`.
+
+It skips `${env:NAME}`, which belongs to log4j, PowerShell and others.
+"""
 _DEFAULT_WITHOUT_DASH_PATTERN: Final = re.compile(r"(?<![${])\{env:(\w+)[:=|](?!-)([^{}]*)\}", re.ASCII | re.IGNORECASE)
 
 _COMMAND_KEYS: Final = frozenset({"commandlinearguments", "probecommand", "program"})
-"""Keys whose values are split into words."""
+"""The configuration keys whose values are command lines, in which variable values must be quoted."""
 _QUOTING_PATTERN: Final = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\.|(?P<open>['"]).*|.""", re.DOTALL)
 
 _ACTOR_SETTINGS_PATH_PATTERN: Final = re.compile(r"clusterConfig\.actors\..+\.settings", re.IGNORECASE)
-"""The pattern of the path of an actor's `settings`, in which no variables are expanded."""
+"""The pattern of the key path of an actor's `settings`, in which no variables are expanded."""
 
 _CLUSTER_SECRET_VARIABLES: Final = frozenset({COOKIE_VARIABLE, STORE_PASSWORD_VARIABLE})
 
 
 def expand_variables(root: yaml.Node, look_up_variable: Callable[[str], str | None], report: ConfigReport) -> yaml.Node:
-    """Return a document with its variables replaced by their values. Its nodes keep their places.
+    """Return a YAML document with each `{env:NAME}` replaced by the environment variable's value.
+
+    The nodes keep their positions in the file.
 
     Args:
         root: the document; it is not changed.
-        look_up_variable: returns the value of a variable; None: it is not set.
+        look_up_variable: returns the value of a variable, or None if it is not set.
         report: gets an error for each variable that has neither a value nor a default.
     """
 
@@ -68,7 +76,7 @@ def expand_variables(root: yaml.Node, look_up_variable: Callable[[str], str | No
 
 
 def find_variable_placeholder(text: str) -> str | None:
-    """Return the first part of a text that `expand_variables` would replace; None: there is none."""
+    """Return the first `{env:NAME}` placeholder in a text, or None if there is none."""
     found = _VARIABLE_PATTERN.search(text)
     return None if found is None else found[0]
 
@@ -82,7 +90,10 @@ def _build_text_node(node: yaml.Node, text: str) -> yaml.Node:
 
 
 def _restore_unquoted_placeholder(node: yaml.Node) -> yaml.Node:
-    """Return `port: {env:PORT}` as text. Without quotes, YAML reads it as a mapping whose only key has no value."""
+    """Turn an unquoted `{env:NAME}`, which YAML has parsed as a mapping, back into text.
+
+    In `port: {env:PORT}`, YAML reads a mapping whose only key has no value.
+    """
     if isinstance(node, yaml.MappingNode) and node.flow_style and len(node.value) == 1:
         key, value = node.value[0]
         if is_null(value) and re.fullmatch(_PLACEHOLDER_BODY_PATTERN, _get_key_text(key), re.ASCII | re.IGNORECASE):
@@ -136,7 +147,10 @@ def _resolve_variable(
 
 
 def _quote_within_word(value: str, *, before: str) -> str:
-    """Return a value as part of a command, quoted so that it neither ends its word nor a quote that is open there."""
+    """Quote a variable's value so that it stays within one word of a command line.
+
+    The value does not end a quote that is open at that point, either.
+    """
     quote = next((found["open"] for found in _QUOTING_PATTERN.finditer(before) if found["open"]), "")
     if not value or (quoted := shlex.quote(value)) == value:
         return value

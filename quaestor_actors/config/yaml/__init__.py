@@ -1,1 +1,1 @@
-"""Reads the bytes of a file into YAML nodes that know their places."""
+"""Parses a file into YAML nodes that remember their line and column."""

@@ -1,4 +1,4 @@
-"""Reads a file into YAML nodes: safely, with limits to size and depth, and with a place for every error."""
+"""Parses a YAML file safely, with limits on size and depth, and reports each error's position."""
 
 from __future__ import annotations
 
@@ -20,13 +20,16 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 MAX_CONFIG_BYTES: Final = 2 * 1024 * 1024
-"""The size limit, enough for thousands of agents. More reads too slowly, and makes actor messages too large."""
+"""The maximum size of a configuration in bytes, which is enough for thousands of agents.
+
+A larger one is too slow to read, and makes actor messages too large.
+"""
 
 _FORBIDDEN_CHARACTER_PATTERN: Final = re.compile("[\0\ud800-\udfff]")
 
 
 def read_document(file: Path, report: ConfigReport) -> yaml.Node | None:
-    """Return the root node of a file, or None after reporting an error.
+    """Parse a YAML file and return its root node, or None after reporting an error.
 
     Args:
         file: the file to read.
@@ -37,7 +40,10 @@ def read_document(file: Path, report: ConfigReport) -> yaml.Node | None:
 
 
 def parse_document(raw: bytes, report: ConfigReport, *, may_be_empty: bool = False) -> yaml.Node | None:
-    """Parse a file's content as `read_document` does. With `may_be_empty`, an empty file gives None and no error."""
+    """Parse the bytes of a YAML file and return its root node, or None after reporting an error.
+
+    With `may_be_empty`, an empty file gives None and no error.
+    """
     text = decode_yaml_file(raw, report)
     root = None if text is None else _compose_nodes(text, report, may_be_empty=may_be_empty)
     if text is None or root is None or not _validate_tree(root, report):
@@ -105,7 +111,7 @@ def _compose_nodes(content: DecodedFile, report: ConfigReport, *, may_be_empty: 
 
 
 def _validate_tree(root: yaml.Node, report: ConfigReport) -> bool:
-    """Report tags, forbidden characters and trees that are too large; return whether there are none."""
+    """Return whether a YAML tree is acceptable, and report its tags, forbidden characters or excess size."""
     before = len(report.errors)
     seen: set[int] = set()
     for visited, (node, depth) in enumerate(_walk_nodes(root), 1):
@@ -120,7 +126,7 @@ def _validate_tree(root: yaml.Node, report: ConfigReport) -> bool:
 
 
 def _walk_nodes(root: yaml.Node) -> Iterator[tuple[yaml.Node, int]]:
-    """Yield all nodes with their depth, as if every alias were a copy."""
+    """Yield all nodes of a YAML tree with their depth, visiting an aliased node once per alias."""
     stack = [(root, 1)]
     while stack:
         node, depth = stack.pop()
@@ -141,7 +147,7 @@ def _check_node(node: yaml.Node, report: ConfigReport) -> None:
 
 
 def _validate_utf8(root: yaml.Node, text: DecodedFile, report: ConfigReport) -> bool:
-    """Report the first byte in a key or a value that is not UTF-8; return whether there is none."""
+    """Return whether all keys and values are valid UTF-8, and report the first byte that is not."""
     scalars = [
         node
         for node, _ in _walk_nodes(root)

@@ -15,7 +15,7 @@ _MAX_PORTS: Final = 65535
 
 
 def to_list_node(node: yaml.Node) -> yaml.Node:
-    """Return the list that a single value stands for; return other nodes unchanged."""
+    """Convert a scalar such as `a, b` to a YAML list, and return other nodes unchanged."""
     if not isinstance(node, yaml.ScalarNode) or is_null(node):
         return node
     items = [_build_item_node(node, part.strip()) for part in node.value.split(",")]
@@ -37,7 +37,7 @@ def expand_port_ranges(node: yaml.Node) -> yaml.Node:
 
 
 def _parse_port_range(node: yaml.Node) -> range:
-    """Return the ports of a range; none if the text is anything else."""
+    """Parse a node such as `5161-5164` to a range of ports, which is empty for any other node."""
     found = _PORT_RANGE_PATTERN.fullmatch(node.value) if isinstance(node, yaml.ScalarNode) else None
     if found is None or int(found[2]) > _MAX_PORTS:
         return range(0)

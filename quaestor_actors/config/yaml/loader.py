@@ -1,4 +1,4 @@
-"""PyYAML's safe loader, used only to make nodes, with limits to depth and size.
+"""A variant of PyYAML's safe loader that only builds nodes, with limits on depth and size.
 
 Scalars stay unresolved (`PLAIN_TAG`), because PyYAML reads them by the rules of YAML 1.1, where `no` is false. Tabs are
 white space where YAML 1.2 allows them (sections 6.2 and 7.3.3); PyYAML refuses them.
@@ -12,11 +12,14 @@ from typing import Final
 import yaml
 
 PLAIN_TAG: Final = "plain"
-"""The tag of a scalar without quotes and without an explicit tag. Its text determines its type."""
+"""The YAML tag of an unquoted scalar without an explicit tag.
+
+The scalar's text determines its type.
+"""
 
 MAX_DEPTH: Final = 40
 MAX_NODES: Final = 400_000
-"""The maximum number of nodes in a document, where each alias counts as a copy of its anchor's value."""
+"""The maximum number of nodes in a YAML document, counting each alias as a full copy."""
 
 STANDARD_TAGS: Final[dict[type[yaml.Node], str]] = {
     yaml.ScalarNode: "tag:yaml.org,2002:str",
@@ -65,7 +68,10 @@ class LimitedYamlLoader(yaml.SafeLoader):
                 return STANDARD_TAGS[kind]
 
     def scan_flow_scalar(self, style: str) -> yaml.ScalarToken:
-        """Scan text in quotes. JSON writes a character beyond U+FFFF as two escapes, which are joined here."""
+        """Scan a quoted scalar, and join the surrogate pairs in it.
+
+        JSON writes a character beyond U+FFFF as two escapes.
+        """
         token = super().scan_flow_scalar(style)
         token.value = _SURROGATE_PAIR_PATTERN.sub(
             lambda pair: pair[0].encode("utf-16", "surrogatepass").decode("utf-16"), token.value
@@ -80,14 +86,17 @@ class LimitedYamlLoader(yaml.SafeLoader):
             super().scan_to_next_token()
 
     def _count_skippable_blanks(self) -> int:
-        """Return the number of blanks that are not indentation: within a line, in brackets, or without a token."""
+        """Return how many tabs and spaces at the current position can be skipped, as they do not indent.
+
+        They do not indent within a line, in brackets, or on a line without a token.
+        """
         if self.flow_level or not self.allow_simple_key:
             return 1
         found = _TRAILING_BLANKS_PATTERN.match(self.buffer, self.pointer)
         return 0 if found is None else len(found[0])
 
     def scan_block_scalar_ignored_line(self, start_mark: yaml.Mark) -> None:
-        """Skip to the first line of a text that begins with `|` or `>`."""
+        """Skip the rest of the line after the `|` or `>` that begins a block scalar, including tabs."""
         if found := _TRAILING_BLANKS_PATTERN.match(self.buffer, self.pointer):
             self.forward(len(found[0]))
         super().scan_block_scalar_ignored_line(start_mark)

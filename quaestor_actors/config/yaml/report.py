@@ -1,4 +1,4 @@
-"""Collects the errors and warnings about one configuration file, each with its place."""
+"""Collects the errors and warnings about one configuration file, each with its line and column."""
 
 from __future__ import annotations
 
@@ -14,25 +14,31 @@ if TYPE_CHECKING:
 
 
 MAX_ERRORS: Final = 100
-"""The maximum number of errors. More usually have one cause, and finding and reading them takes too long."""
+"""The maximum number of errors to report before loading is aborted.
+
+More errors usually have one cause, and finding and reading them takes too long.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlaceInFile:
-    """A place in a file, with the path of its key. Line and column are 1-based; 0 means the whole file."""
+    """A position in a configuration file, with the dotted path of the key at that position.
+
+    Line and column start at 1, and 0 means the whole file.
+    """
 
     line: int = 0
     column: int = 0
     path: str = ""
     file: str = ""
-    """The file; empty for the file of the report."""
+    """The path of the file, or an empty string for the main file of the `ConfigReport`."""
 
     def describe_line_relative_to(self, other: PlaceInFile) -> str:
-        """Return the line for a message about another place: `line 7`, and its file if that differs."""
+        """Return this position as `line 7`, with its file name added if `other` is in another file."""
         return f"line {self.line}" if self.file == other.file else f"line {self.line} of {self.file}"
 
     def with_path(self, path: str) -> PlaceInFile:
-        """Return the same place with another path."""
+        """Return a copy of this position with another key path."""
         return replace(self, path=path)
 
 
@@ -41,7 +47,7 @@ SPECIAL_SPACE_PATTERN: Final = "[\u00a0\u00ad\u1680\u2000-\u200b\u200e\u200f\u20
 
 
 def escape_unprintable(text: str) -> str:
-    """Return text with its unprintable characters escaped, so that no file can forge lines or control a terminal.
+    """Escape the unprintable characters in a text, so that it cannot forge lines or control a terminal.
 
     Special spaces are replaced by their names, because they are invisible.
     """
@@ -57,22 +63,28 @@ def _escape_character(char: str) -> str:
 
 
 def locate_node(node: yaml.Node, path: str) -> PlaceInFile:
-    """Return the place where a YAML node starts."""
+    """Return the position in the file at which a YAML node starts."""
     position = node.start_mark
     return PlaceInFile(line=position.line + 1, column=position.column + 1, path=path, file=position.name)
 
 
 @dataclass(slots=True, kw_only=True)
 class ConfigReport:
-    """All errors and warnings about one file and the files that it names. One run reports all errors."""
+    """Collects the errors and warnings about a configuration file and the files that it names.
+
+    One run reports all errors.
+    """
 
     file: str
     is_tolerant: bool = False
-    """Whether the usable parts may run. A prerequisite that is missing for one part is then only a warning."""
+    """Whether a missing prerequisite is only a warning, so that the rest of the cluster may run."""
     errors: list[ConfigFault] = field(default_factory=list)
     warnings: list[tuple[str, int, int, str]] = field(default_factory=list)
     misspelt_paths: set[str] = field(default_factory=set)
-    """The key paths that are probably misspelt in the file. They are reported as unknown, and not as missing."""
+    """The dotted paths of the keys that the user probably meant, but misspelt.
+
+    The misspelling is reported as an unknown key, so these keys are not reported as missing.
+    """
 
     def add_error(
         self, place: PlaceInFile, message: str, *, may_be_temporary: bool = False, is_missing_prerequisite: bool = False
@@ -108,7 +120,7 @@ class ConfigReport:
         self.errors.append(error)
 
     def with_file(self, file: str) -> ConfigReport:
-        """Return a report about another file, whose errors and warnings are added to this one."""
+        """Return a report for another file that shares this report's lists of errors and warnings."""
         return replace(self, file=file, misspelt_paths=set())
 
     def add_missing_prerequisite(self, place: PlaceInFile, message: str) -> None:

@@ -1,4 +1,4 @@
-"""Explains why a text is not valid YAML, and names the remedy, in words for users and not for PyYAML's authors."""
+"""Turns PyYAML's syntax errors into messages that tell users the cause and the remedy."""
 
 from __future__ import annotations
 
@@ -36,26 +36,29 @@ _FOREIGN_LINE_REMEDIES: Final = (
 )
 
 _MISPLACED_SPECIAL_SPACE: Final = re.compile(rf"[ \t]*(?:- *)*(?:[^\s:#'\"]+:)?[ \t]*({SPECIAL_SPACE_PATTERN})")
-"""A special space that YAML reads as text where it needs a plain space: in the indentation or after a colon."""
+"""The pattern of a non-ASCII space, such as a no-break space, in indentation or after a colon.
+
+YAML needs a plain space there, and reads this one as text.
+"""
 
 _MISSING_SPACE_PATTERN: Final = re.compile(r"[ \t]*(?:- +)*(?:([A-Za-z]\w*:)(?=[^\s/\\:])|(-)(?=[A-Za-z]\w*:(?:\s|$)))")
-"""A key or a dash without a space after it."""
+"""The pattern of a line in which the space after a key's colon or a list's dash is missing."""
 
 
 class YamlPosition(Protocol):
-    """A position in a text as PyYAML counts it, from 0."""
+    """A line and column in a YAML text, counted from 0 as PyYAML does."""
 
     line: int
     column: int
 
 
 def convert_yaml_position(position: YamlPosition) -> PlaceInFile:
-    """Convert a position from PyYAML into a place that is counted from 1, as in editors."""
+    """Convert PyYAML's position, counted from 0, to a `PlaceInFile`, counted from 1 as in editors."""
     return PlaceInFile(line=position.line + 1, column=position.column + 1)
 
 
 def explain_syntax_error(error: yaml.MarkedYAMLError, text: str, position: YamlPosition) -> tuple[PlaceInFile, str]:
-    """Return the place and the cause of the first error in a YAML text.
+    """Return the position and a readable explanation of the first syntax error in a YAML text.
 
     Args:
         error: the error from PyYAML.

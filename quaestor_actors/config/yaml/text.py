@@ -37,7 +37,7 @@ class DecodedFile:
     """The offset and the value of each byte that is not UTF-8. In a comment such bytes do no harm."""
 
     def report_invalid_byte(self, report: ConfigReport, *, start: int = 0, end: int = sys.maxsize) -> bool:
-        """Report the first byte in a part of the text that is not UTF-8; return whether there is one."""
+        """Report the first invalid UTF-8 byte between `start` and `end`, and return whether there is one."""
         first = bisect_left(self.invalid_bytes, (start, 0))
         if first == len(self.invalid_bytes) or self.invalid_bytes[first][0] >= end:
             return False
@@ -55,13 +55,15 @@ class DecodedFile:
 
 
 def locate_end_of_text(before: str) -> PlaceInFile:
-    """Return the place right after a text."""
+    """Return the line and column just after the last character of a text."""
     lines = LINE_BREAK.split(before)
     return PlaceInFile(line=len(lines), column=len(lines[-1]) + 1)
 
 
 def decode_bytes(raw: bytes) -> str:
-    """Return the text in the bytes of a file. Bytes that are not UTF-8 become characters of `ESCAPED_BYTE_PATTERN`.
+    """Decode a file's bytes as UTF-8, UTF-16 or UTF-32, whichever its first bytes indicate.
+
+    Bytes that are not UTF-8 become characters of `ESCAPED_BYTE_PATTERN`.
 
     Raises:
         UnicodeError: the file begins as UTF-16 or UTF-32, and is not valid in that encoding; the message says so.

@@ -18,9 +18,12 @@ Scalar = str | int | float | bool | None
 Value = Scalar | tuple["Value", ...] | dict[str, "Value"]
 
 _WEBHOOK_PATH: Final = re.compile(r"(?P<server>https?://[^\s/]+/)\S{8,}")
-"""The pattern of a URL with a long path, which is the password of most webhooks."""
+"""The pattern of a URL with a long path, which is masked because webhooks use it as a password."""
 _SECRET_SEARCH_LENGTH: Final = 1000
-"""The number of characters of a long text that are searched for secrets: far more than a message shows."""
+"""The number of leading characters of a text that are searched for secrets to mask.
+
+That is far more than a message shows.
+"""
 
 _NULL_WORDS: Final = frozenset({"", "~", "null", "Null", "NULL"})
 _TRUE_WORDS: Final = frozenset({"true", "True", "TRUE"})
@@ -41,7 +44,7 @@ _MAX_EXCERPT_LENGTH: Final = 60
 
 
 def parse_scalar(node: yaml.Node) -> Scalar:
-    """Return the value of a scalar node: the meaning of plain text, else the text itself."""
+    """Return a YAML scalar as None, a boolean or a number if it is an unquoted one, or else as text."""
     text: str = node.value
     if node.tag != PLAIN_TAG:
         return text
@@ -65,12 +68,18 @@ def _parse_number_or_keep_text(text: str) -> str | int | float:
 
 
 def parse_number(text: str) -> str | int | float:
-    """Return the number in a text where a number is expected, else the text. `1_000` is a number in YAML 1.1."""
+    """Parse a text as a number, or return the text if it is not one.
+
+    It is for values where a number is expected. `1_000` is a number, as in YAML 1.1.
+    """
     return _parse_number_or_keep_text(_DIGIT_SEPARATOR_PATTERN.sub("", text.strip()))
 
 
 def parse_boolean(text: str) -> str | bool:
-    """Return the boolean in a text where a boolean is expected, in YAML 1.1 or 1.2, else the text."""
+    """Parse a text as a boolean of YAML 1.1 or 1.2, or return the text unchanged if it is not one.
+
+    It is for values where a boolean is expected.
+    """
     return BOOLEAN_WORDS.get(text.strip().lower(), text)
 
 
@@ -80,7 +89,7 @@ def is_null(node: yaml.Node) -> bool:
 
 
 def to_plain_value(node: yaml.Node, *, keeps_text: bool = False) -> Value:
-    """Return the node as plain data: lists become tuples, and the keys of mappings text.
+    """Convert a YAML node to Python values, with tuples for lists and strings for mapping keys.
 
     Args:
         node: part of a tree from `read_document`, whose depth is limited.
@@ -96,7 +105,9 @@ def to_plain_value(node: yaml.Node, *, keeps_text: bool = False) -> Value:
 
 
 def format_safe_excerpt(text: str) -> str:
-    """Return text for one line of a message: without evident secrets, with unprintable characters escaped, and cut.
+    """Return a short excerpt of a text that is safe to show in an error message.
+
+    Evident secrets are masked, unprintable characters are escaped, and the text is cut to fit one line.
 
     Errors of a configuration also reach the launcher's log, the API and alerts.
     """
@@ -105,7 +116,7 @@ def format_safe_excerpt(text: str) -> str:
 
 
 def describe_node(node: yaml.Node) -> str:
-    """Return the description of a value in a message, e.g. `text 'abc'` or `the number 5`."""
+    """Describe a YAML value for an error message, such as `text 'abc'` or `the number 5`."""
     if isinstance(node, yaml.MappingNode):
         return "a mapping"
     if isinstance(node, yaml.SequenceNode):

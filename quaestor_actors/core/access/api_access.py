@@ -1,4 +1,4 @@
-"""The rights of the HTTP API's clients.
+"""Parses the HTTP API's tokens file, and decides what each token may access.
 
 A client sends a token. The file of tokens has a line for each of them: a name for people, `read` or `operate`, the
 token, and the agents to which it is limited, if it is. A comment may follow.
@@ -27,11 +27,14 @@ TOKEN_LINE_FORMAT = "NAME read|operate TOKEN [AGENT...]"  # noqa: S105 - no secr
 """The format of a line in the file of tokens, for messages."""
 
 _AGENT_NAME_PATTERN = re.compile(r"(?!(?:not?|never|except|but|without)$)\w[^/#*,;!()\"']{0,59}", re.IGNORECASE)
-"""Matches an agent's name. Other words are meant as a comment, pattern or exception, and would grant too much."""
+"""The pattern of an agent's name in the tokens file.
+
+Other words are meant as a comment, pattern or exception, and would grant too much.
+"""
 
 
 class Permission(StrEnum):
-    """The right of a client."""
+    """The permission level of an API token, which is to read only or also to operate the cluster."""
 
     READ = "read"
     OPERATE = "operate"
@@ -40,28 +43,31 @@ class Permission(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ApiToken:
-    """A token that clients may send. Only its digest is kept."""
+    """An API token's name, permission and allowed agents, with a hash instead of the token itself."""
 
     name: str
     """The name of the token, which appears in events and in the history."""
     digest: bytes
     permission: Permission
     agents: tuple[str, ...] = ()
-    """The agents that the client may see and command; empty: the whole cluster."""
+    """The agents that the token may see and command, or an empty tuple for the whole cluster."""
 
 
 def derive_cookie_token(cookie: bytes) -> str:
-    """Return the token that users with access to the cluster's cookie have without any file: it may do everything."""
+    """Derive the cluster's own API token, which has all rights, from its cookie.
+
+    Users with access to the cookie have this token without any file.
+    """
     return hmac.new(cookie, b"quaestor api", sha256).hexdigest()
 
 
 def build_api_token(name: str, text: str, permission: Permission, agents: Iterable[str] = ()) -> ApiToken:
-    """Return the record of a token."""
+    """Build an `ApiToken` from a token's text, of which only the hash is kept."""
     return ApiToken(name=name, digest=sha256(text.encode()).digest(), permission=permission, agents=tuple(agents))
 
 
 def parse_tokens(content: bytes) -> tuple[ApiToken, ...]:
-    """Return the tokens of a file.
+    """Parse the content of the API's tokens file.
 
     Raises:
         ValueError: a line is wrong; the message has its number, and never the token.
@@ -70,7 +76,9 @@ def parse_tokens(content: bytes) -> tuple[ApiToken, ...]:
 
 
 def find_unknown_agents(content: bytes, configured_agents: Sequence[str]) -> list[str]:
-    """Return a message for each agent of a token that is not configured. Such a word grants nothing until it is.
+    """Return a warning for each agent name in the tokens file that the cluster does not have.
+
+    Such a name grants nothing until the agent is configured.
 
     Raises:
         ValueError: as for `parse_tokens`.
@@ -93,12 +101,12 @@ def _suggest_correction(word: str, configured_agents: Sequence[str]) -> str:
 
 
 def _quote_unless_token(word: str) -> str:
-    """Return a word for a message, unless it may be a token."""
+    """Quote a word for an error message, or give only its length if it is long enough to be a token."""
     return repr(word) if len(word) < MIN_TOKEN_LENGTH else f"a word of {len(word)} characters"
 
 
 def _parse_lines(content: bytes) -> dict[int, ApiToken]:
-    """Return the tokens of a file by the numbers of their lines."""
+    """Parse the tokens file, and return its tokens by line number."""
     try:
         text = content.decode("utf-8-sig" if content.startswith(b"\xef\xbb\xbf") else json.detect_encoding(content))
     except UnicodeDecodeError as error:
@@ -137,7 +145,10 @@ def _parse_token_line(fields: Sequence[str], number: int) -> ApiToken:
 
 
 def find_matching_token(tokens: Iterable[ApiToken], supplied_token: str) -> ApiToken | None:
-    """Return the record of the token that a client sent; None: it is not valid. Each check takes the same time."""
+    """Return the `ApiToken` that matches the token that a client has sent, or None if none does.
+
+    Each check takes the same time.
+    """
     digest = sha256(supplied_token.encode(errors="surrogateescape")).digest()
     found = None
     for token in tokens:
@@ -147,7 +158,7 @@ def find_matching_token(tokens: Iterable[ApiToken], supplied_token: str) -> ApiT
 
 
 def may_select(token: ApiToken, selector: str, hosts: Sequence[str], *, may_be_all: bool) -> bool:
-    """Return whether a token for some agents may name a selector: one of its agents, or a member of one.
+    """Return whether a selector names only agents, or members of agents, that a limited token allows.
 
     Args:
         token: the client's.
@@ -165,7 +176,9 @@ def may_select(token: ApiToken, selector: str, hosts: Sequence[str], *, may_be_a
 def narrow_selectors(
     token: ApiToken, selectors: Sequence[str], hosts: Sequence[str], list_agents: Callable[[str | None], Iterable[str]]
 ) -> tuple[str, ...]:
-    """Return selectors with a token's agents in place of `all`, or of none. For an unlimited token they stay.
+    """Replace `all`, or an empty list of selectors, by the agents that a limited token allows.
+
+    For an unlimited token, the selectors stay unchanged.
 
     Args:
         token: the client's.

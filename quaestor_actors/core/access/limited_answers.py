@@ -1,4 +1,4 @@
-"""Reduces an answer of the HTTP API to the part that a token for some agents may see.
+"""Filters the HTTP API's responses for a token that is limited to some agents.
 
 Whatever no rule allows is left out: a document of another schema, a field about the cluster, an entry of another agent.
 An entry of the token's own agents stays, but a text in it ends where it names another agent. What follows such a name
@@ -16,7 +16,7 @@ from quaestor_actors.core.event import EventKind
 from quaestor_actors.core.member_name import MemberName
 
 Document = Mapping[str, object]
-"""A document of any schema, or an object in it."""
+"""A JSON object that is an API response of any schema, or a part of one."""
 FilterRule = Callable[[object], object]
 """A function that returns the part of a value that the token may see."""
 
@@ -27,29 +27,41 @@ _UNFILTERED_FIELDS: Final = frozenset(
     | {"state", "phase", "kind", "before", "after", "goal", "progress", "outcome", "standing", "severity"}
     | {"schemaVersion", "schedule", "time_zone", "output", "output_path", "text"}
 )
-"""The fields of an own entry that stay as they are: its names, fixed words, and the output of its members."""
+"""The fields that are never redacted in an entry about an agent that the token may see.
+
+They hold its names, fixed words, and the output of its members.
+"""
 _TIMESTAMP_PATTERN: Final = re.compile(r"\d{4}-\d\d-\d\dT[\d:.+Z-]+")
 _PORT_HOLDER_PATTERN: Final = "(?<= is taken by )"
-"""Matches before the name of the process that has a port, which may be a member of another agent."""
+"""The pattern of the position in a "port is taken by" message where the port's owner is named.
+
+That process may be a member of another agent.
+"""
 _ACTOR_NAME_PATTERN: Final = re.compile(r"(?:agents?|actor)/(.+)")
-"""Matches the name of an agent's supervisor, of its own carrier, or of a user's actor."""
+"""The pattern of an actor name such as `agent/Worker`, which captures the name after the slash.
+
+It matches an agent's supervisor, an agent's own carrier, and a user's actor.
+"""
 
 _HEADER_FIELDS: Final = ("schemaVersion", "cluster", "host")
 _HOST_FIELDS: Final = ("name", "address", "state", "since", "answered", "configuration", "version", "balancer_address")
 
 
 class AnswerFilter:
-    """Filters the documents of one answer or stream."""
+    """Removes from one API response or stream everything that a token limited to some agents may not see."""
 
     def __init__(self, agents: Iterable[str], names: Callable[[], frozenset[str]]) -> None:
-        """Take the token's agents, and a function that returns the names of all agents; only texts need it."""
+        """Set up the filter with the token's agents, and a function that lists the names of all agents.
+
+        The function is needed only to filter texts.
+        """
         self._own_agents = frozenset(each.lower() for each in agents)
         self._list_agent_names = names
         self._names_pattern: re.Pattern[str] | None = None
         self._sent_locations: set[str] = set()
 
     def apply(self, schema: str, documents: Iterable[Document]) -> list[Document]:
-        """Return what the token may see of some documents.
+        """Return the given response documents without the parts that the token may not see.
 
         Args:
             schema: `error`, or the name of their file in docs/schemas.
@@ -140,7 +152,7 @@ class AnswerFilter:
         "top": _filter_status,
         "usage": _filter_usage,
     }
-    """The filter for each schema."""
+    """The filter method for each kind of response, by the name of its JSON schema."""
 
     # Parts about the cluster
 
@@ -196,7 +208,10 @@ class AnswerFilter:
         }
 
     def _filter_locations(self, locations: object) -> Document:
-        """Return the own locations. A removed one no longer names its member, so the sent ones are remembered."""
+        """Return the locations of the token's agents, and None for those that have since been removed.
+
+        A removed location no longer names its member, so the sent ones are remembered.
+        """
         table = _as_object(locations)
         own = {
             key: self._filter_entry(each)
@@ -208,7 +223,7 @@ class AnswerFilter:
         return {**own, **dict.fromkeys(gone)}
 
     def _filter_entry(self, value: object) -> object:
-        """Return a value about an own agent, with each text cut where it names another one."""
+        """Return a JSON value with each text in it cut off where it names an agent that the token may not see."""
         match value:
             case str():
                 return self._cut_at_other_agent(value)
@@ -260,11 +275,14 @@ class AnswerFilter:
 
 
 FILTERED_SCHEMAS: Final = frozenset(AnswerFilter.RULES)
-"""The schemas that have a filter. A token for some agents gets no other documents."""
+"""The names of the response schemas that can be filtered, the only ones that a limited token gets."""
 
 
 def _pick_fields(document: object, *kept_fields: str, **rules: FilterRule) -> Document:
-    """Return a document with the kept fields, and with the results of the rules. Other fields keep only numbers."""
+    """Return a document with `kept_fields` unchanged, `rules` applied, and all other fields emptied.
+
+    Numbers are kept in every field.
+    """
 
     def filter_field(name: str, value: object) -> object:
         if name in kept_fields or value is None or isinstance(value, int | float):
@@ -315,7 +333,9 @@ def _get_text(entry: object, field: str) -> str:
 
 @lru_cache(maxsize=4)
 def _compile_names(names: frozenset[str]) -> re.Pattern[str]:
-    """Return a pattern for names as whole words. The longest wins, so `Web` is not found in `Web-Admin`.
+    """Compile a regular expression that finds agent names as whole words.
+
+    The longest name wins, so `Web` is not found in `Web-Admin`.
 
     The cluster may have the name of an agent.
     """

@@ -1,1 +1,1 @@
-"""One agent: its members as a group, and what each of them is started with."""
+"""The supervision logic for the members of one agent, and the settings that each is started with."""

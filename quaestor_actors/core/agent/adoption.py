@@ -23,7 +23,7 @@ from quaestor_actors.core.states import MemberState
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FoundProcess:
-    """A live process with the environment tag of one of this agent's members."""
+    """A running process whose environment variables identify it as a member of this agent."""
 
     member_id: str
     incarnation: int
@@ -33,11 +33,11 @@ class FoundProcess:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AdoptionPlan:
-    """The group to resume from, and the duplicates to end."""
+    """The agent's state from which a new supervisor resumes, and the duplicate processes to kill."""
 
     group: AgentState
     duplicates: tuple[FoundProcess, ...]
-    """The extra processes of members that continue with another process."""
+    """The surplus processes of members for which another process is adopted."""
 
 
 def plan_adoption(
@@ -50,16 +50,16 @@ def plan_adoption(
     rules: MemberRules,
     change: Trial | None = None,
 ) -> AdoptionPlan:
-    """Return the group to resume from.
+    """Decide which running processes a new supervisor adopts as members, and which are duplicates.
 
     Args:
-        recorded_group: the predecessor's state file; an empty group if there is none.
+        recorded_group: the predecessor's state file; an empty state if there is none.
         configured_members: the members of the current configuration, with their fingerprints.
         alive_members: members whose recorded process still runs.
         found_processes: all processes with an environment tag of this agent.
         now: monotonic seconds.
         rules: the rules of the agent's members.
-        change: the configuration as a change that may be on trial; None: members get it without a trial.
+        change: the configuration as a change that may be on trial, or None if members get it without a trial.
     """
     living = frozenset(alive_members)
     recorded_group, found_processes = _adopt_second_processes(recorded_group, found_processes)
@@ -106,7 +106,10 @@ def plan_adoption(
 def _adopt_second_processes(
     recorded_group: AgentState, found_processes: Iterable[FoundProcess]
 ) -> tuple[AgentState, list[FoundProcess]]:
-    """Return the group with the second processes of its members, and all other found processes."""
+    """Match found processes to the members' recorded successors.
+
+    Return the agent's state with those processes, and the found processes that did not match.
+    """
     # A health check that was tried on a process begins anew.
     successors = {name: second for name, second in recorded_group.successors.items() if not second.foreign}
     others: list[FoundProcess] = []
@@ -121,7 +124,7 @@ def _adopt_second_processes(
 
 
 def _is_child_of_member(recorded_group: AgentState, found_process: FoundProcess) -> bool:
-    """Return whether a process was started by its member, and not by a supervisor.
+    """Return whether a found process is a child of a member, rather than the member's own process.
 
     Such a process inherits the member's environment, and may outlive the member in a session of its own. The state file
     shows this: it has the member's own process of this incarnation, or a later one.

@@ -1,4 +1,4 @@
-"""Remembers the specifications from which running members were started, so that they can still be reached.
+"""Remembers the specification that each running member was started with, to health-check it by that.
 
 A process that was started for another host name, certificate, service or health check knows nothing of the new ones. A
 health check by the new specification would take a healthy member for a failed one.
@@ -14,13 +14,18 @@ from quaestor_actors.core.member.state import SupervisedMember, strip_successor_
 from quaestor_actors.core.spec import AgentSpec
 
 EarlierSpecs = Mapping[str, tuple[int, AgentSpec]]
-"""The incarnation of each member's process, and the last specification with that process's `LaunchSpec`."""
+"""The incarnation of each member's process and the specification that it runs with, by member.
+
+That is the last specification with the process's `LaunchSpec`.
+"""
 
 
 def remember_live_specs(
     earlier: EarlierSpecs, members: Mapping[str, SupervisedMember], before: AgentSpec
 ) -> EarlierSpecs:
-    """Return the specifications of all live members, before the agent switches to a new specification.
+    """Return the specification that each running member was started with.
+
+    Call this before the agent switches to a new specification.
 
     Args:
         earlier: the result of the last call.
@@ -42,7 +47,9 @@ def remember_live_specs(
 def select_probe_spec(
     member: SupervisedMember, spec: AgentSpec, configured_members: Mapping[str, str], earlier: EarlierSpecs
 ) -> AgentSpec:
-    """Return the specification by which a member is checked and registered.
+    """Return the specification to use for a member's health check and registration.
+
+    It is an earlier one if the member's process was started before a change.
 
     Args:
         member: the member.

@@ -1,4 +1,4 @@
-"""The events of an agent: the changes that one decision has made."""
+"""Derives the events for the log from an agent's state before and after a decision."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ from quaestor_actors.core.states import AgentPhase, DisplayState, MemberState
 
 
 def list_group_events(before: AgentState, after: AgentState, *, agent: str, at: float) -> list[Event]:
-    """Return an event for each change: of the members in their order, then of the agent itself."""
+    """Return an event for each difference between two states of an agent.
+
+    The members' events come first, in the members' order, and then those of the agent itself.
+    """
     events = [
         _build_member_event(before.members.get(name), member, at)
         for name, member in after.members.items()
@@ -79,7 +82,10 @@ def _build_comparison_key(member: SupervisedMember) -> tuple[MemberState, int, b
 def _build_second_process_event(
     before: SupervisedMember | None, after: SupervisedMember, member: SupervisedMember, at: float
 ) -> Event:
-    """Return the event of a member's second process. Its states have other names than those of the member."""
+    """Build the event for a state change of a member's successor, or of its outgoing process.
+
+    The states have other names than those of the member, such as `successor serving`.
+    """
     role = "successor" if after.incarnation >= member.incarnation else "former"
     if after.foreign or after.process == member.process:
         role = "new check"

@@ -2,7 +2,7 @@
 
 While a change is on trial, the supervisor polls the call counts of the balancers. Each new process is
 compared with the old ones over the same polls, so a failure of both versions counts against neither. The first sign
-against a process begins a *doubt*, during which the agent waits. The change fails if the process keeps failing.
+against a process makes it *suspect*, and the agent waits meanwhile. The change fails if the process keeps failing.
 """
 
 from __future__ import annotations
@@ -39,57 +39,74 @@ MAX_REPORT_DELAY_S = 1.0
 """The longest time from the end of a call until a balancer learns of it."""
 
 DOUBT_EVIDENCE_THRESHOLD = 4.0
-"""The evidence that begins a doubt. Chance gives it about once in 400 comparisons."""
+"""The statistical evidence of a higher error rate at which a new process becomes suspect.
+
+Chance gives this much about once in 400 comparisons.
+"""
 
 NO_CALLS_TIMEOUT_S = FIRST_DELAY_S + 2 * MAX_REPORT_DELAY_S
-"""The seconds after which a doubted process without calls is judged by its earlier calls.
+"""The seconds after which a suspect new process that gets no calls is judged by its earlier calls.
 
 It may be ejected, and by then even its probation should have brought a call.
 """
 
 MAX_DOUBT_WAIT_S = 10.0
-"""The seconds after which the agent continues although a doubt is undecided."""
+"""The seconds after which a rollout continues although a new process's error rate is still suspect."""
 
 GAP_WAIT_S = 5.0
 MIN_OBSERVED_CALLS = 20
-"""The number of calls of a new process that ends the wait of `GAP_WAIT_S`.
+"""The number of calls to a new process after which the rollout stops waiting for its first calls.
+
+That wait lasts for `GAP_WAIT_S` at most.
 
 The agent waits if the calls of the settling time say nothing: on a shared port, and after a supervisor and its polls
 were lost.
 """
 
 FEW_CALLS_WAIT_S = 15.0
-"""The longest wait for more calls of a new process.
+"""The longest time that a rollout waits for a new process to get enough calls to be judged.
 
 A slow start gives it few calls, and so does a client that waits for its answers. The agent waits if some of them have
 failed, or if it has hardly any while the old version has many.
 """
 
 MAX_REMEMBERED_CALLS = 1_000
-"""The number of calls beyond which earlier ones fade, so that a canary's good hours do not hide its failures."""
+"""The number of calls beyond which a new process's older call counts are scaled down.
+
+Thus a canary's good hours do not hide its failures.
+"""
 
 MIN_LATEST_CALLS = 20
-"""The minimum number of the old version's latest calls, which are otherwise those of `MAX_REPORT_DELAY_S`."""
+"""The minimum number of recent calls from which the old version's current error rate is computed.
+
+Otherwise the recent calls are those of the last `MAX_REPORT_DELAY_S`.
+"""
 
 MAX_WATCHED_NEW_PROCESSES = 32
-"""The maximum number of watched processes of the new version: the last ones that began to serve."""
+"""The maximum number of new processes whose error rates are monitored.
+
+They are the ones that most recently began to serve.
+"""
 
 _NO_CALLS = CallCounts()
 
 
 class LocationVersion(Enum):
-    """The version that serves the calls of a location."""
+    """Whether the old or the new version of an agent serves the calls to a location."""
 
     OLD = auto()
     NEW = auto()
     BOTH = auto()
-    """Two processes share the port, so the location's calls say nothing about either."""
+    """An old and a new process share the port, so the location's calls say nothing about either."""
     NEW_SOON = auto()
-    """Two processes share the port, but the new one has replaced the old one, which is stopping."""
+    """An old and a new process share the port, but the old one has been replaced and is stopping."""
 
 
 class WatchedLocation(NamedTuple):
-    """A location of the agent, and the process behind it. The new one stands for two that share a port."""
+    """A location whose error rate is monitored during a change, with the member that serves it.
+
+    If two processes share a port, the new one stands for both.
+    """
 
     service_address: ServiceAddress
     version: LocationVersion
@@ -99,78 +116,90 @@ class WatchedLocation(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CallCountSnapshot:
-    """The balancers' answer to one poll of the call counts of the agent's locations."""
+    """The call counts of an agent's locations, as the balancers have returned them in one poll."""
 
     watched_locations: tuple[WatchedLocation, ...]
     call_counts: tuple[CountedCalls, ...]
-    """The call counts, also of members that a new agent replaces. Those belong to the old version."""
+    """The call counts that each balancer has reported for each location.
+
+    They include those of members that a new agent replaces, which belong to the old version.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _CallComparison:
-    """The calls of one new location, and those of the old version in the same time."""
+    """The calls to one new process and to the old version in the same period, to compare error rates."""
 
     new_calls: CallCounts = _NO_CALLS
     old_calls: CallCounts = _NO_CALLS
     begins_at: float = 0.0
-    """The time from which reports count. Earlier ones may be about the previous process on the port."""
+    """The time from which reported calls are counted for the new process.
+
+    Earlier reports may be about the previous process on the port.
+    """
     inherits_ejection: bool = False
-    """Whether the location was ejected before this process had it alone."""
+    """Whether the location was already ejected before the new process had its port to itself."""
     is_ejected: bool = False
     doubted_at: float | None = None
     calls_since_doubt: CallCounts = _NO_CALLS
-    """The location's calls since the doubt began, without late reports of earlier ones."""
+    """The calls to the new process since its error rate became suspect.
+
+    Late reports of earlier calls are left out.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CallMonitorState:
-    """The results of all polls of the call counts during one change."""
+    """The state of the comparison of old and new error rates during one configuration change."""
 
     final_old_calls: Mapping[str, CallCounts] = field(default_factory=lambda: MappingProxyType({}))
-    """The services that the old version has offered, each with its last calls as soon as it is gone."""
+    """The last call counts of each service's old version, set once no old member is left.
+
+    Every service that the old version has offered has an entry.
+    """
     latest_old_calls: Mapping[str, tuple[tuple[float, CallCounts], ...]] = field(
         default_factory=lambda: MappingProxyType({})
     )
-    """The old version's latest calls, by service, each with the time of its poll."""
+    """The old version's recent call counts by service, each with the time of its poll."""
     totals: Mapping[ServiceAddress, Mapping[str, CallCounts]] = field(default_factory=lambda: MappingProxyType({}))
-    """The totals of the last poll, by location and balancer."""
+    """The cumulative call counts from the last poll, by location and balancer."""
     comparisons: Mapping[tuple[ServiceAddress, int], _CallComparison] = field(
         default_factory=lambda: MappingProxyType({})
     )
-    """The comparisons with the old version, by location and incarnation."""
+    """The comparison of each new process's error rate with the old version's, by location and incarnation."""
     is_resumed: bool = False
-    """Whether the polls of an earlier supervisor are lost, and there is no new poll yet."""
+    """Whether a supervisor's restart has lost the earlier call counts, and none have been polled since."""
     waits_until: float = 0.0
     few_calls_since: float | None = None
     has_few_calls: bool = False
-    """Whether a new process needs more calls before it can be judged."""
+    """Whether a new process has had too few calls so far for its error rate to be judged."""
     has_seen_calls: bool = False
-    """Whether a new process has had enough calls, or the wait for them is over."""
+    """Whether the wait for the first calls is over, because a new process had enough or time ran out."""
 
 
 class _LocationSample(NamedTuple):
-    """The result of one poll for a location."""
+    """The calls to one location since the previous poll, and those that got it ejected, if any."""
 
     calls: CallCounts = _NO_CALLS
-    """The calls since the previous poll."""
+    """The finished and failed calls to the location since the previous poll."""
     ejected_for: CallCounts | None = None
 
 
 class _OldVersionSample(NamedTuple):
-    """The result of one poll for the old version of a service."""
+    """The call counts of a service's old version at one poll, as the baseline for the new version."""
 
     calls: CallCounts
-    """The calls since the previous poll."""
+    """The finished and failed calls to the old version since the previous poll."""
     latest_calls: CallCounts
     final_calls: CallCounts = _NO_CALLS
-    """The last calls of the old version, if it is gone."""
+    """The last call counts of the old version, if no old member is left."""
     margin: float = ERROR_RATE_MARGIN
 
 
 def list_compared_processes(
     change: Trial, all_processes: list[SupervisedMember]
 ) -> list[tuple[SupervisedMember, LocationVersion]]:
-    """Return the processes whose calls count, each with the version of its location."""
+    """Return the old and new processes whose error rates are compared, each with its version."""
     serving = [each for each in all_processes if each.state is MemberState.SERVING and not each.foreign]
     ports = Counter(each.port for each in all_processes if each.process is not None and not each.foreign)
     shared = {port for port, count in ports.items() if count > 1}
@@ -198,7 +227,9 @@ def list_compared_processes(
 def judge_calls(
     monitor: CallMonitorState, snapshot: CallCountSnapshot, now: float, *, has_stopped_old: bool
 ) -> tuple[CallMonitorState, dict[WatchedLocation, str]]:
-    """Return the state after a poll, and the processes that fail the change, each with the reason.
+    """Compare the error rates of the new processes with the old version's, after a poll of call counts.
+
+    Return the new state, and the processes that fail the change, each with the reason.
 
     Args:
         monitor: the state so far.
@@ -245,7 +276,7 @@ def judge_calls(
 
 
 def _wait_for_calls(monitor: CallMonitorState, new: list[WatchedLocation], now: float) -> CallMonitorState:
-    """Return the state with the time until which the agent waits for the first meaningful calls."""
+    """Update how long the rollout waits for the new processes to get enough calls to be judged."""
     has_calls = any(monitor.latest_old_calls.values())
     has_gap = monitor.is_resumed or (has_calls and any(each.version is LocationVersion.NEW_SOON for each in new))
     waits_until = now + GAP_WAIT_S if has_gap else monitor.waits_until
@@ -270,7 +301,7 @@ def _needs_more_calls(comparison: _CallComparison) -> bool:
 
 
 def has_doubt(monitor: CallMonitorState, now: float) -> bool:
-    """Return whether the agent has to wait for more calls."""
+    """Return whether the rollout must wait, because a new process is suspect or has had too few calls."""
     awaits_calls = monitor.has_few_calls or (now < monitor.waits_until and not monitor.has_seen_calls)
     return awaits_calls or any(
         each.doubted_at is not None and now < each.doubted_at + MAX_DOUBT_WAIT_S
@@ -283,7 +314,7 @@ def _sum_calls(calls: Iterable[CallCounts]) -> CallCounts:
 
 
 def _aggregate_counts(call_counts: list[CountedCalls], before: Mapping[str, CallCounts]) -> _LocationSample:
-    """Combine the counts of all balancers for one location."""
+    """Merge all balancers' call counts for one location into the calls since the previous poll."""
 
     def list_increments(counts: Iterable[CountedCalls]) -> Iterator[CallCounts]:
         for each in counts:
@@ -308,7 +339,10 @@ def _update_old_version(
     departed_calls: list[CallCounts],
     now: float,
 ) -> tuple[CallMonitorState, _OldVersionSample]:
-    """Apply one poll's counts of the old members of a service, and of those that have left it."""
+    """Update the old version's call counts for a service from one poll.
+
+    The counts are those of the service's old members, and of the members that have left it.
+    """
     calls, latest = _sum_calls(each.calls for each in members), monitor.latest_old_calls.get(service, ())
     ejections = [each.ejected_for for each in members if each.ejected_for is not None]
     if members and len(ejections) == len(members):
@@ -334,7 +368,7 @@ def _update_old_version(
 def _update_comparison(
     before: _CallComparison, sample: _LocationSample, old: _OldVersionSample, now: float
 ) -> _CallComparison:
-    """Return a comparison after one more poll."""
+    """Add one poll's calls to a new process's comparison, and update whether the process is suspect."""
     if now <= before.begins_at:
         return before
     part = MAX_REMEMBERED_CALLS / max(before.new_calls.ended, MAX_REMEMBERED_CALLS)
@@ -380,7 +414,7 @@ def _is_doubtful(comparison: _CallComparison, old: _OldVersionSample) -> bool:
 
 
 def _find_failure(comparison: _CallComparison, old: _OldVersionSample, service: str, now: float) -> str:
-    """Return why a process fails the change; empty: it does not."""
+    """Return why a new process's error rate fails the change, or an empty string if it does not."""
     own, later, others = comparison.new_calls, comparison.calls_since_doubt, max(comparison.old_calls, old.final_calls)
     if comparison.doubted_at is None or not fails_clearly_more(own, others, margin=old.margin):
         return ""

@@ -1,4 +1,4 @@
-"""Decides which members of an agent start, which restart together, and when the agent gives up.
+"""The state machine of an agent, which decides when its members start, restart and are given up.
 
     waiting -> running -> stopping
                  |  ^
@@ -87,7 +87,7 @@ def list_member_names(agent_type: str, count: int) -> list[str]:
 
 
 def create_group(configured_members: Mapping[str, str]) -> AgentState:
-    """Return a group of these members, none of which is started yet."""
+    """Create the initial state of an agent with the given members, none of which is started yet."""
     members = {name: SupervisedMember(member_id=name, reason="cluster start") for name in configured_members}
     goal = MappingProxyType(dict(configured_members))
     return AgentState(
@@ -104,7 +104,9 @@ def decide_group(
     *,
     free_starts: int | None = None,
 ) -> GroupStep:
-    """Return the group after events that came at the same time, and the effects that they call for, in order.
+    """Apply simultaneous events to an agent's state, and return the new state and the effects to run.
+
+    The effects are in order.
 
     With `free_starts`, no more members start now, apart from those that replace a failed process.
     """
@@ -116,7 +118,10 @@ def decide_group(
 
 
 def resume_group(group: AgentState, alive: Iterable[str], now: float, rules: MemberRules, draw: float) -> GroupStep:
-    """Resume a group whose supervisor died; `alive` names the members whose recorded process still runs."""
+    """Resume an agent's saved state after its supervisor has died, and return the state and effects.
+
+    `alive` names the members whose recorded process still runs.
+    """
     decision = _GroupDecision(group, now, rules, draw)
     living = frozenset(alive)
     for member in group.all_processes:
@@ -128,28 +133,28 @@ def resume_group(group: AgentState, alive: Iterable[str], now: float, rules: Mem
 
 
 def release_group(group: AgentState) -> AgentState:
-    """Return the group to save when the cluster stops in order, so that the next start begins anew."""
+    """Return the agent's state to save at a clean shutdown, so that the next launch starts afresh."""
     return replace(group, is_supervised=False)
 
 
 def find_next_deadline(group: AgentState) -> float | None:
-    """Return the time of the group's next deadline; None if no member has one."""
+    """Return the time of the earliest deadline of an agent or its members, or None if there is none."""
     times = [group.settles_at, *(member.deadline for member in group.all_processes)]
     return min((at for at in times if at is not None), default=None)
 
 
 def are_all_stopped(group: AgentState) -> bool:
-    """Return whether no member has a process, or waits for the next try."""
+    """Return whether no member of an agent has a process or waits for a restart after a backoff."""
     return all(member.state in TERMINAL_STATES or member.state is MemberState.PENDING for member in group.all_processes)
 
 
 def _is_stopped_on_purpose(member: SupervisedMember) -> bool:
-    """Return whether an operator stopped the member, or it has done its work."""
+    """Return whether a member was stopped by an operator, or has finished its work."""
     return not member.wanted and member.afterwards is MemberState.STOPPED
 
 
 class _GroupDecision:
-    """One decision in progress: the group so far, and the effects that the decision has caused."""
+    """Computes one transition of an agent's state machine, and collects the effects that it causes."""
 
     def __init__(
         self, group: AgentState, now: float, rules: MemberRules, draw: float, free_starts: int | None = None
@@ -161,11 +166,11 @@ class _GroupDecision:
         self._notices: list[AgentNotice] = []
         self._idle_members: set[str] = set()
         self._confirmed_processes: set[str] = set()
-        """The processes that all balancers offer at this moment."""
+        """The ids of the processes that all balancers have just confirmed they offer to clients."""
         self._refusal_reasons: dict[str, str] = {}
-        """The reason for each process that the balancers have not offered in time."""
+        """The error message for each new process that the balancers have not offered within the time limit."""
         self._ready_successors: set[str] = set()
-        """The successors that replace their members as soon as they are confirmed."""
+        """The members whose successor is ready, and takes over as soon as the balancers offer it."""
         self._is_run_due = False
         self._now = now
         self._rules = rules
@@ -179,7 +184,7 @@ class _GroupDecision:
         return group, tuple(self._effects)
 
     def add_member_step(self, step: tuple[SupervisedMember, tuple[Effect | AgentNotice, ...]]) -> None:
-        """Add the result of one member's state machine to this decision."""
+        """Store a member's new state from its own state machine, and collect its effects and notices."""
         member, caused = step
         is_own = member.member_id in self._members
         if is_own:
@@ -197,7 +202,7 @@ class _GroupDecision:
         return self._members.get(name) or self._successors.get(strip_successor_suffix(name))
 
     def _apply_fact(self, names: Iterable[str], fact: Fact) -> None:
-        """Let the machines of these members decide on a fact."""
+        """Pass an event to the state machine of each named member, and record the results."""
         for name in names:
             if (member := self._find_process(name)) is not None:
                 self.add_member_step(lifecycle.decide_member(member, fact, self._now, self._rules, self._random_draw))
@@ -322,7 +327,7 @@ class _GroupDecision:
         self._retry_changed_members(has_new=has_new)
 
     def _switch_released_members(self, names: AbstractSet[str]) -> None:
-        """Switch members to their proven successors, because the ports or data of the old processes are needed."""
+        """Switch members to their proven successors now, to free the ports or data of the old processes."""
         change = self._group.trial
         for name in filter(self._is_successor_for_change, sorted(names) if change.is_proven else ()):
             successor, member = self._successors.get(name), self._members.get(name)
@@ -337,7 +342,10 @@ class _GroupDecision:
     def _set_configured_members(
         self, configured_members: Mapping[str, str], *, added_reason: str, removed_reason: str
     ) -> bool:
-        """Set the configured members, and start and stop the difference; return whether any member is new."""
+        """Set the configured members, starting added ones and stopping removed ones.
+
+        Return whether any member is new.
+        """
         new = {
             name: self._create_member(name, added_reason) for name in configured_members if name not in self._members
         }
@@ -361,7 +369,7 @@ class _GroupDecision:
         return SupervisedMember(member_id=name, reason=reason, since=self._now, incarnation=last, retired=last)
 
     def _retry_changed_members(self, *, has_new: bool) -> None:
-        """Restart failed members and finished tasks whose `LaunchSpec` has changed."""
+        """Restart the failed members and finished tasks whose launch settings have changed."""
         configured = {} if self._rules.is_one_off else self._group.configured_fingerprints
         changed = [n for n, m in self._members.items() if n in configured and m.process is None and m.fingerprint]
         changed = [name for name in changed if self._members[name].fingerprint != configured[name]]
@@ -389,7 +397,10 @@ class _GroupDecision:
         self._apply_fact([event.member_id], event.fact)
 
     def _fall_back_to_stop_first(self, name: str, port_held: PortHeld) -> None:
-        """Give up a successor whose port does not become free while its member runs."""
+        """Cancel a successor that cannot bind its member's port, and stop the member first instead.
+
+        The port does not become free while the member runs.
+        """
         successor = self._successors.get(name)
         if successor is None or successor.incarnation != port_held.incarnation:
             return
@@ -405,7 +416,7 @@ class _GroupDecision:
         )
 
     def _prepare_start(self, name: str) -> bool:
-        """Return whether an operator may start a member; if so, the agent runs again in case it did not."""
+        """Return whether an operator may start a member, and if so resume an agent that has ended."""
         if self._group.phase is AgentPhase.STOPPING or name not in self._group.configured_fingerprints:
             return False
         self._revive_agent()
@@ -422,7 +433,10 @@ class _GroupDecision:
     # The consequences for the other members
 
     def apply_consequences(self) -> None:
-        """Apply all consequences: strategy, intensity, auto shutdown, recycling, and the next starts."""
+        """Apply the agent-wide supervision rules after the events, and start the members that are due.
+
+        The rules are the strategy, the intensity, auto shutdown and recycling.
+        """
         while self._notices:
             notices, self._notices = self._notices, []
             # Ends of the same moment arrive in any order. The specification's order decides whose strategy comes first.
@@ -453,7 +467,7 @@ class _GroupDecision:
         self._update_settle_time()
 
     def _forget_ended_processes(self) -> None:
-        """Forget second processes that have ended; their places are free for the next ones."""
+        """Remove the successors and replaced processes that have ended, so that new successors can start."""
         ended = [
             name for name, other in self._successors.items() if not other.wanted and other.state in TERMINAL_STATES
         ]
@@ -489,7 +503,10 @@ class _GroupDecision:
                 assert_never(notice)
 
     def _handle_failed_trial(self, notice: AgentNotice) -> None:
-        """Keep the failure of a specification on trial away from the members that have the last good one."""
+        """Handle a member's failure with a configuration on trial, without restarting unchanged members.
+
+        Those have the last good specification.
+        """
         if isinstance(notice, RestartDue) and notice.member_id not in self._group.held_members:
             tried = (
                 n
@@ -522,7 +539,10 @@ class _GroupDecision:
         self._apply_fact(reversed(companions), ReplaceRequested(reason=reason))
 
     def _list_restart_companions(self, name: str) -> list[str]:
-        """Return the members that the strategy restarts together with a member; members at rest are left out."""
+        """Return the members that the restart strategy restarts together with the member `name`.
+
+        Members that are stopped or given up are left out.
+        """
         if self._rules.strategy is Strategy.ONE_FOR_ONE:
             return []
         order = list(self._members)
@@ -549,7 +569,7 @@ class _GroupDecision:
                 self._apply_fact(list(self._members), StopRequested(reason=f"auto shutdown: {self._group.reason}"))
 
     def _release_held_members(self) -> None:
-        """Let members that restart together start, as soon as none of them is ending or backing off.
+        """Let the members of a joint restart start, once none of them is still stopping or backing off.
 
         Some of them may be up without having been asked to end: their supervisor died before it had written down that
         they restart, and its successor found them so.
@@ -568,7 +588,10 @@ class _GroupDecision:
             self._group = replace(group, rollout=progress)
 
     def _advance_rolling_replacement(self) -> None:
-        """Replace outdated and recycled members, and members of a rolling restart, as far as the limits allow."""
+        """Replace the next members that are outdated, due for recycling or in a rolling restart.
+
+        As many are replaced as the limits allow.
+        """
         if self._group.held_members:
             return
         self._try_new_health_check()
@@ -624,7 +647,10 @@ class _GroupDecision:
             self._effects.append(WatchIdle(member_id=name, incarnation=self._members[name].incarnation))
 
     def _choose_goals(self) -> Mapping[str, str]:
-        """Return the fingerprint to which each member changes now, and start those that have no process."""
+        """Return the fingerprint of the launch settings that each member should have now.
+
+        Members that have no process are started with theirs.
+        """
         change = self._group.trial
         if self._rules.is_one_off:
             return self._keep_current_fingerprints(self._group.configured_fingerprints, self._members)
@@ -650,17 +676,20 @@ class _GroupDecision:
         return self._keep_current_fingerprints(self._group.configured_fingerprints, blocked)
 
     def _keep_current_fingerprints(self, goals: Mapping[str, str], names: Iterable[str]) -> Mapping[str, str]:
-        """Return the goals, changed so that these members keep their processes."""
+        """Return the target fingerprints with the named members left at their current ones.
+
+        Thus these members keep their processes.
+        """
         return {**goals, **{name: self._members[name].fingerprint for name in names if name in self._members}}
 
     def _stop_job_unless_due(self) -> None:
-        """Keep a job from starting for any other reason than a run that is due."""
+        """Cancel a job's pending start unless one of its runs is due."""
         if self._rules.is_job and not self._is_run_due:
             pending = [name for name, member in self._members.items() if member.state is MemberState.PENDING]
             self._apply_fact(pending, StopRequested(reason="waits for its time"))
 
     def _admit_pending_members(self) -> None:
-        """Let pending members start, as many at the same time as the rules allow."""
+        """Start pending members, up to the limit on concurrent starts."""
         limit = self._rules.start_concurrency if self._rules.has_health_check else None
         everyone = self._all_processes
         starting = sum(member.state is MemberState.STARTING for member in everyone)
@@ -681,7 +710,7 @@ class _GroupDecision:
             starting += 1
 
     def _admit_member(self, member: SupervisedMember) -> None:
-        """Let a member start, under a number that no other process of its name has had."""
+        """Start a pending member, with an incarnation number that none of its processes has had."""
         name = strip_successor_suffix(member.member_id)
         if skipped := max(0, self._find_highest_incarnation(name) - member.incarnation):
             # Only processes that took the place of another one count as restarts.
@@ -713,7 +742,7 @@ class _GroupDecision:
             )
 
     def _find_goal_fingerprint(self, name: str) -> str:
-        """Return the fingerprint that a successor of a member gets."""
+        """Return the fingerprint of the launch settings that a member's successor is started with."""
         return (
             self._group.trial.goal_fingerprints[name]
             if self._is_successor_for_change(name)
@@ -721,7 +750,10 @@ class _GroupDecision:
         )
 
     def _is_successor_for_change(self, name: str) -> bool:
-        """Return whether the successor of a member tries the change. That of a rolling restart changes nothing."""
+        """Return whether a member's successor runs the configuration on trial.
+
+        The successor of a rolling restart changes nothing.
+        """
         change = self._group.trial
         return (
             change.is_open
@@ -730,7 +762,7 @@ class _GroupDecision:
         )
 
     def _assign_new_spec(self, names: Iterable[str]) -> None:
-        """Give members the new specification; their processes end now, or they have none."""
+        """Switch members that are being stopped, or have no process, to the configuration on trial."""
         if names := list(names):
             change = trial.record_switched_members(self._group.trial, names, self._now, is_proven=False)
             up = (
@@ -742,7 +774,7 @@ class _GroupDecision:
             self._await_offers(names)
 
     def _start_members_without_process(self, goals: Mapping[str, str]) -> None:
-        """Let new members, and those without a process, start with the new specification."""
+        """Start the new members, and the members without a process, with the new specification."""
         configured = self._group.configured_fingerprints
         changed = (
             name for name, goal in goals.items() if goal != configured.get(name) and name not in self._successors
@@ -758,7 +790,7 @@ class _GroupDecision:
         self._apply_fact(down, StartRequested(reason=rolling.CHANGED_REASON))
 
     def _advance_one_off(self) -> None:
-        """Judge the runs of a one-off step, and start or stop them for a change."""
+        """Evaluate the runs of a one-off step, and start or stop runs as a configuration change requires."""
         if self._group.phase is AgentPhase.STOPPING:
             return
         self._set_trial(one_off.judge_runs(self._group.trial, self._members))
@@ -785,7 +817,7 @@ class _GroupDecision:
         return one_off.list_run_deadlines(self._members, self._rules.max_run_s) if self._group.has_time_limit else {}
 
     def _start_successor(self, name: str, reason: str) -> None:
-        """Start a process that takes the place of a member as soon as it serves."""
+        """Start a successor, which is a new process that replaces a member as soon as it serves."""
         member = self._members[name]
         self._successors[name] = SupervisedMember(
             member_id=to_successor_id(name),
@@ -796,7 +828,10 @@ class _GroupDecision:
         )
 
     def _try_new_health_check(self) -> None:
-        """Run the new health check on one member in addition to the previous one, before it judges any member."""
+        """Test a changed health check on one healthy member, before it is applied to all members.
+
+        The previous check keeps running meanwhile.
+        """
         if not self._group.trial.is_testing_new_check or self._successors:
             return
         for name, member in self._members.items():
@@ -848,7 +883,10 @@ class _GroupDecision:
             self._stop_successor(name, f"the health check {'is right' if is_right else 'need not be tried any more'}")
 
     def _advance_change(self) -> None:
-        """Let successors that serve take over, and stop the change if a new process has failed."""
+        """Advance the trial of a configuration, promoting successors that serve and failing it on errors.
+
+        The change is stopped if a new process has failed.
+        """
         waiting = {
             to_successor_id(name) for name in self._successors if self._awaits_offer(name)
         } | self._group.offers.unconfirmed_members
@@ -915,7 +953,7 @@ class _GroupDecision:
         self._apply_fact([to_successor_id(name)], StopRequested(reason=reason))
 
     def _switch_to_successor(self, name: str) -> None:
-        """Let a successor take the place of a member, whose previous process drains and ends."""
+        """Make a successor the member's process, and drain and stop the previous process."""
         previous, successor = self._members[name], self._successors[name]
         self._members[name] = replace(successor, member_id=name)
         self._successors[name] = replace(previous, member_id=to_successor_id(name))
@@ -951,14 +989,14 @@ class _GroupDecision:
             self._group = replace(self._group, offers=new_offers)
 
     def _await_offers(self, names: list[str]) -> None:
-        """Make the next step wait until the balancers offer the new processes of these members."""
+        """Make the rollout wait until the balancers offer the new processes of these members to clients."""
         if names and self._rules.offer_limit_s is not None:
             self._set_offers(
                 replace(self._group.offers, unconfirmed_members=self._group.offers.unconfirmed_members.union(names))
             )
 
     def _awaits_offer(self, name: str) -> bool:
-        """Return whether the successor of a member needs an answer of the balancers, and has none."""
+        """Return whether a member's successor must still be confirmed as offered by the balancers."""
         if (
             self._rules.offer_limit_s is None
             or name not in self._members
@@ -986,7 +1024,10 @@ class _GroupDecision:
                 )
 
     def _judge_calls(self, event: CallsCounted) -> None:
-        """Stop the change if a new process fails clearly more calls than the old version, and wait while it may."""
+        """Fail the change if a new process has a clearly higher error rate than the old version.
+
+        The change waits for as long as that is undecided.
+        """
         change = self._group.trial
         if event.change_number != change.change_number or not change.compares_calls:
             return
@@ -1002,7 +1043,10 @@ class _GroupDecision:
         self._set_trial(replace(change, may_fail_more_calls=not failures and failing_calls.has_doubt(watch, self._now)))
 
     def _judge_unconfirmed_members(self) -> None:
-        """Fail a change or rollout whose member is not offered in time; forget members that nothing waits for."""
+        """Fail a change or rolling restart if the balancers have not offered a new process in time.
+
+        Members that nothing waits for any more are forgotten.
+        """
         if not (unconfirmed := self._group.offers.unconfirmed_members):
             return
         for name in sorted(unconfirmed & self._refusal_reasons.keys()):
@@ -1029,7 +1073,10 @@ class _GroupDecision:
             self._set_offers(replace(group.offers, unconfirmed_members=awaited))
 
     def _update_offer_questions(self) -> None:
-        """Record the processes whose next step only waits for the balancers' answer."""
+        """Update the list of new processes that the balancers must be asked whether they offer.
+
+        These are the processes whose next step waits only for that answer.
+        """
         change, unconfirmed = self._group.trial, self._group.offers.unconfirmed_members
         # A process may be offered at first, and withheld before it has proven the change.
         is_proving = change.is_open and not change.is_proven

@@ -42,7 +42,10 @@ _SINGLE_INSTANCE_PROGRAMS: Final = {
     "Mosquitto": ("mosquitto", "eclipse-mosquitto"),
     "beanstalkd": ("beanstalkd", "beanstalkd"),
 }
-"""For each product: its program names, in lower case and without `.sh`, and the last part of its image names."""
+"""The executable names and image names of each product that must not run twice on the same data.
+
+Program names are in lower case and without `.sh`. Of an image name, only the last part is listed.
+"""
 
 _PRODUCT_BY_PROGRAM: Final = {
     each: name for name, (programs, _) in _SINGLE_INSTANCE_PROGRAMS.items() for each in programs.split()
@@ -60,18 +63,21 @@ _WRAPPER_PATTERN: Final = re.compile(
     r"exec|env|nice|ionice|nohup|setsid|stdbuf|taskset|numactl|sudo|runuser|setpriv|chpst|tini|dumb-init|"
     r"docker-entrypoint|python[\d.]*|uvx?|poetry|pipenv|pdm|run"
 )
-"""Programs that run the command in their further arguments."""
+"""The pattern of programs such as `env` or `nice`, which run the command in their arguments."""
 _WRAPPERS_WITH_USER: Final = frozenset({"gosu", "su-exec", "setuidgid", "s6-setuidgid"})
 _USER_OPTIONS: Final = frozenset({"-u", "--user", "-g", "--group"})
 _NON_PROGRAM_WORD_PATTERN: Final = re.compile(r"-.*|\w+=.*|[\d,-]+", re.DOTALL)
 _CONTAINER_FLAGS: Final = re.compile(
     r"-[ditP]+|--(?:rm|init|detach|interactive|tty|privileged|read-only|replace)|.*=.*"
 )
-"""The options of `docker run` after which no value follows."""
+"""The pattern of the options of `docker run` that are not followed by a separate value."""
 
 
 def recognise_command(words: Sequence[str]) -> str | None:
-    """Return the name of the well-known program that a command runs, also through shells and wrappers; else None."""
+    """Return the name of the database, queue or scheduler that a command runs, or None if it is unknown.
+
+    Shells and wrappers are seen through.
+    """
     rest, wrapper = iter(words), ""
     for word in rest:
         program = PurePath(word).name.lower().removesuffix(".sh")
@@ -85,12 +91,18 @@ def recognise_command(words: Sequence[str]) -> str | None:
 
 
 def recognise_image(image: str) -> str | None:
-    """Return the name of the well-known program in an image such as `docker.io/bitnami/redis:7`; else None."""
+    """Return the name of the database or queue in a container image, or None if it is unknown.
+
+    An example of an image is `docker.io/bitnami/redis:7`.
+    """
     return _PRODUCT_BY_IMAGE.get(image.partition("@")[0].rpartition("/")[2].partition(":")[0].lower())
 
 
 def describe_successor_risk(agent: AgentSpec) -> tuple[str, str] | None:
-    """Return the risk and the remedy if a well-known program may get a successor that nobody has asked for."""
+    """Return a warning and a remedy if an agent's database or queue might by default be started twice.
+
+    That happens if a well-known program may get a successor that nobody has asked for.
+    """
     if agent.executable is None or agent.recycling.max_surge is not None or not compute_max_surge(agent):
         return None
     if (known := recognise_command([agent.executable, *shlex.split(agent.arguments)])) is None:
@@ -117,7 +129,7 @@ def _recognise_program(program: str, arguments: list[str]) -> str | None:
 
 
 def _split_script(script: str) -> Iterator[list[str]]:
-    """Yield the simple commands of a shell's script."""
+    """Split a shell script into its simple commands, and yield each as a list of words."""
     lexer = shlex.shlex(script.replace("\\\n", "").replace("\n", "\n;"), posix=True, punctuation_chars=";&|()")
     lexer.whitespace_split = True
     try:

@@ -1,4 +1,4 @@
-"""Everything that a member's process is started with, and the fingerprint by which a change of it is noticed.
+"""The settings that a member's process is started with, and their fingerprint to detect changes.
 
 A key with `ChangeEffect.REPLACE` needs a field in `LaunchSpec`, with the name of the one that it fills in `AgentSpec`.
 The fingerprints, the replacement of the members and `quaestor plan` follow from that.
@@ -34,23 +34,31 @@ class LaunchSpec:
     rlimits: tuple[tuple[str, int], ...]
     host_name: str
     port: int | None
-    """The member's fixed port; None: every start takes a free one."""
+    """The member's fixed port, or None if every start takes a free port."""
     release: str | None = None
     token: int | None = None
     """The fencing token of a floating agent's member."""
     links: tuple[tuple[str, str], ...] = field(default=(), compare=False)
-    """The symbolic links with the targets that lead to this release, even if they point elsewhere at the start."""
+    """The symbolic links that lead to this release, each with the target that it had at load time.
+
+    These targets count even if the links point elsewhere when the process starts.
+    """
     secrets: tuple[tuple[str, str], ...] = field(default=(), repr=False)
     memory_limit_bytes: int | None = None
     cpu_limit: float | None = None
     control_group: str | None = field(default=None, compare=False)
-    """The directory of the control group for the memory and CPU limits, new at each start; None: there is none."""
+    """The directory of the cgroup that enforces the memory and CPU limits, or None if there is none.
+
+    It is new at each start.
+    """
     is_program_found: bool = field(default=False, compare=False)
     # New fields come last, and have a default.
 
     @property
     def fingerprint(self) -> str:
-        """A digest of all values; state files hold it, so every version must compute the same one.
+        """A hash of the launch settings, which differs when the member needs a restart.
+
+        State files hold it, so every version must compute the same one.
 
         Values of the environment may be secrets. The digest is of all values together, so they cannot be guessed from
         it one by one.
@@ -67,18 +75,21 @@ class LaunchSpec:
 _DIGESTED_WITHOUT_NAME: Final = frozenset({"release", "token"})
 
 JOB_FINGERPRINT_PREFIX: Final = "job "
-"""The beginning of a job's fingerprint."""
+"""The prefix of the launch fingerprint of a job's member."""
 
 LAUNCH_FIELDS: Final = frozenset(
     name for name, key in AgentKeys.find_keys_by_field(AgentSpec).items() if key.effect is ChangeEffect.REPLACE
 ) | {"agent_type", "release", "links", "is_program_found"}
-"""The fields of `AgentSpec` that members are started with: those of keys, and those that the loader adds."""
+"""The names of the `AgentSpec` fields that determine how a member's process is started.
+
+They are the fields of keys, and those that the loader adds.
+"""
 
 _PER_AGENT_FIELDS: Final = LAUNCH_FIELDS - {"ports"}
 
 
 def build_launch_spec(agent: AgentSpec, number: int) -> LaunchSpec:
-    """Return what an agent's member of this number is started with."""
+    """Build the launch settings for the member of an agent that has the given number."""
     return LaunchSpec(
         port=agent.ports[number - 1] if agent.ports else None,
         token=agent.token(number),
@@ -87,12 +98,15 @@ def build_launch_spec(agent: AgentSpec, number: int) -> LaunchSpec:
 
 
 def has_uniform_launch_spec(agent: AgentSpec) -> bool:
-    """Return whether the members of an agent share one `LaunchSpec`: there may be a thousand of them."""
+    """Return whether all members of an agent have the same `LaunchSpec`, so that it is built only once.
+
+    An agent may have a thousand members.
+    """
     return not agent.ports and not agent.tokens
 
 
 def compute_fingerprints(agent: AgentSpec) -> dict[str, str]:
-    """Return the fingerprint of each member that an agent has on this host."""
+    """Return the hash of the launch settings of each of an agent's members on this host."""
     if agent.job is not None:
         # A run continues as it has begun, and the next one has the changes. Only another fencing token ends it.
         return {name: f"{JOB_FINGERPRINT_PREFIX}{agent.token(number)}" for name, number in agent.members.items()}

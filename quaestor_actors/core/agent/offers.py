@@ -1,4 +1,4 @@
-"""Tracks which new processes the balancers must offer before an agent continues, and how long it waits.
+"""Tracks the new processes that the balancers must offer to clients before a rollout continues.
 
 A successor is asked about at the moment at which it would prove a change or take over, and the answer counts only in
 that decision. A member that has changed without such an answer is `unconfirmed` until there is one, and counts as away.
@@ -14,52 +14,67 @@ from quaestor_actors.core.member.state import TERMINAL_STATES, SupervisedMember,
 from quaestor_actors.core.states import MemberState
 
 MIN_OFFER_TIMEOUT_S = 10.0
-"""The shortest time limit. It covers the restart of a balancer, the loss of a host, and an election in etcd."""
+"""The minimum time that a rollout waits for the balancers to offer a new process to clients.
+
+It covers the restart of a balancer, the loss of a host, and an election in etcd.
+"""
 
 OBJECTION_DISPLAY_DELAY_S = 1.0
-"""The seconds that an objection must last before users see it. Each new process meets some for a moment."""
+"""The seconds for which the balancers must withhold a new process before users are shown why.
+
+Each new process is withheld for a moment.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OfferAnswer:
-    """The balancers' answer to whether they offer a process."""
+    """The balancers' answer to whether they offer a new process to clients."""
 
     member_id: str
     incarnation: int
     objection: str
-    """The reason why the process is not offered; empty if clients find it wherever they find those it replaces."""
+    """The reason why the balancers do not offer the process to clients, or an empty string if they do.
+
+    It counts as offered if clients find it wherever they find the processes that it replaces.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OfferObjection:
-    """The reason why a process is not confirmed, and since when."""
+    """The reason why the balancers do not offer a new process yet, and since when they have not."""
 
     incarnation: int
     since: float
     visible_text: str = ""
-    """The text of the last objection; empty until the objection has lasted long enough."""
+    """The latest reason why the process is not offered, as it is shown to users.
+
+    It is empty until the process has been withheld for long enough.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PendingOffers:
-    """The offers of new processes that an agent waits for."""
+    """The new processes of an agent that the balancers have not yet confirmed they offer to clients."""
 
     unconfirmed_members: frozenset[str] = frozenset()
-    """The members whose current or next process has still to be offered."""
+    """The members whose current or next process the balancers have yet to offer to clients."""
     processes_to_query: tuple[str, ...] = ()
-    """The processes, by member or successor, about which the supervisor has to ask now."""
+    """The ids of the members and successors about which the supervisor must query the balancers now."""
     objections: Mapping[str, OfferObjection] = field(default_factory=lambda: MappingProxyType({}))
-    """The objection to each process that is asked about."""
+    """The reason why each queried process is not offered to clients yet, by the process's id."""
 
 
 def has_separate_location(successor: SupervisedMember, member: SupervisedMember) -> bool:
-    """Return whether a successor has a location of its own, and clients are sent to its member."""
+    """Return whether a successor and its member both serve, on different ports."""
     serve = successor.state is member.state is MemberState.SERVING and successor.wanted and not successor.foreign
     return serve and successor.port not in {None, member.port}
 
 
 def can_be_offered(member: SupervisedMember | None, fingerprint: str | None) -> bool:
-    """Return whether a member is registered with this fingerprint, or will be without an operator's help."""
+    """Return whether a member is in the registry with the given launch fingerprint, or soon will be.
+
+    It must get there without an operator's help.
+    """
     if member is None or not member.wanted or member.state in TERMINAL_STATES or member.drained is not None:
         return False
     is_current = member.foreign or member.fingerprint == fingerprint
@@ -67,7 +82,7 @@ def can_be_offered(member: SupervisedMember | None, fingerprint: str | None) -> 
 
 
 def record_answer(offers: PendingOffers, answer: OfferAnswer, now: float) -> PendingOffers:
-    """Return the state after an answer about a process that was asked about."""
+    """Return the pending offers updated with the balancers' answer about one process."""
     name = answer.member_id
     if not answer.objection:
         return replace(offers, unconfirmed_members=offers.unconfirmed_members - {name})
@@ -79,7 +94,7 @@ def record_answer(offers: PendingOffers, answer: OfferAnswer, now: float) -> Pen
 
 
 def set_processes_to_query(offers: PendingOffers, processes_to_query: tuple[str, ...]) -> PendingOffers:
-    """Return the state in which exactly these processes are asked about."""
+    """Return the pending offers with a new list of the processes to query the balancers about."""
     if processes_to_query == offers.processes_to_query:
         return offers
     objections = {name: each for name, each in offers.objections.items() if name in processes_to_query}
@@ -87,7 +102,7 @@ def set_processes_to_query(offers: PendingOffers, processes_to_query: tuple[str,
 
 
 def list_visible_objections(offers: PendingOffers) -> dict[str, str]:
-    """Return the lasting objections, by member."""
+    """Return why each member's new process is not offered, if that has lasted long enough to show."""
     return {
         strip_successor_suffix(name): each.visible_text for name, each in offers.objections.items() if each.visible_text
     }

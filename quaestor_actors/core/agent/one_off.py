@@ -1,7 +1,9 @@
-"""A one-off step in a change: an agent on which others depend with `completed`, such as a migration.
+"""Decides when a one-off step, such as a migration, runs during a configuration change.
 
-It runs when the root says so, and its failure fails the change. A run is never replaced, and going back never runs it:
-the previous release may not know what the next one has done to the data.
+A one-off step is an agent on which others depend with `completed`.
+
+It runs when the root actor says so, and its failure fails the change. A run is never replaced, and going back never
+runs it: the previous release may not know what the next one has done to the data.
 """
 
 from __future__ import annotations
@@ -19,7 +21,10 @@ DEFAULT_MAX_RUN_S = MemberRules().max_run_s
 
 
 def find_due_runs(change: Trial, members: Mapping[str, SupervisedMember]) -> list[str]:
-    """Return the members whose run for a change begins now. A run of another specification ends first."""
+    """Return the members of a one-off step that must start their run for a change now.
+
+    A run of another specification has to end first.
+    """
     if not change.is_open:
         return []
     return [
@@ -34,23 +39,26 @@ def _can_begin_run(member: SupervisedMember | None, goal: str) -> bool:
 
 
 def has_time_limit(change: Trial, members: Mapping[str, SupervisedMember], *, had_time_limit: bool) -> bool:
-    """Return whether runs have a time limit. They keep it when their change is given up, as the next one waits."""
+    """Return whether `maxRunSeconds` currently applies to the runs of a one-off step.
+
+    Runs keep the limit when their change is given up, because the next change waits for them.
+    """
     is_awaited = change.is_open and not change.is_proven
     return is_awaited or (had_time_limit and any(each.state in LIVE_STATES for each in members.values()))
 
 
 def list_run_deadlines(members: Mapping[str, SupervisedMember], limit_s: float) -> dict[str, float]:
-    """Return the time at which each run exceeds its time limit."""
+    """Return the time at which each running member of a one-off step exceeds its time limit."""
     return {name: each.since + limit_s for name, each in members.items() if each.wanted and each.state in LIVE_STATES}
 
 
 def describe_overdue(limit_s: float) -> str:
-    """Return why a run is stopped at its time limit."""
+    """Return the reason that is shown when a run is stopped for exceeding `maxRunSeconds`."""
     return f"took longer than maxRunSeconds ({limit_s:g} s)"
 
 
 def judge_runs(change: Trial, members: Mapping[str, SupervisedMember]) -> Trial:
-    """Return the trial after a check of its runs."""
+    """Return the trial marked as proven or failed, if the one-off step's runs have succeeded or failed."""
     if change.previous_fingerprints is None:
         return (
             change if change.is_proven else replace(change, is_proven=have_completed(change.goal_fingerprints, members))
@@ -71,23 +79,26 @@ def judge_runs(change: Trial, members: Mapping[str, SupervisedMember]) -> Trial:
 
 
 def have_completed(names: Mapping[str, str], members: Mapping[str, SupervisedMember]) -> bool:
-    """Return whether all of these members have ended normally."""
+    """Return whether all of the named members have exited successfully."""
     return all(name in members and members[name].completed for name in names)
 
 
 def find_finished_stage(change: Trial) -> TrialStage:
-    """Return the last stage that the agent has finished."""
+    """Return the last stage of a configuration's trial that this one-off step has finished."""
     return change.stage if change.is_proven or not change.change_number else TrialStage.WAIT
 
 
 def has_failed_with_other_spec(member: SupervisedMember, fingerprint: str) -> bool:
-    """Return whether the last run of a member has failed, and had another fingerprint."""
+    """Return whether a member's last run has failed, with launch settings other than `fingerprint`."""
     has_failed = member.state not in LIVE_STATES and not member.completed and (member.failures or not member.wanted)
     return bool(has_failed) and member.fingerprint not in {"", fingerprint}
 
 
 def restore_completed_state(member: SupervisedMember, now: float) -> SupervisedMember:
-    """Return a member whose run failed in a change as completed again, because others still depend on that."""
+    """Return a one-off step's member reset to completed, after its run in a change has failed.
+
+    Other agents still depend on its having completed.
+    """
     reason = f"had completed before a change in which it failed: {member.cause or member.reason}"
     done = replace(member, state=MemberState.STOPPED, reason=reason, since=now, deadline=None, wanted=False)
     return replace(done, completed=True, failures=0, failing_since=None, failed_starts=0)

@@ -1,4 +1,4 @@
-"""Fixed ports that pass from one member of an agent to another."""
+"""Finds members that cannot start yet, because another member still has their fixed port."""
 
 from __future__ import annotations
 

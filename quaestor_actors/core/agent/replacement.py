@@ -1,4 +1,6 @@
-"""Predicts which processes replace those that ended, in the usual case: members that served restart at once.
+"""A fast path that predicts which members restart at once after their processes have exited.
+
+In the usual case, members that served restart at once.
 
 Clients wait meanwhile, and `core.agent.group` takes ten times as long to decide on everything else, too. It decides
 afterwards, and always asks for these starts.
@@ -19,7 +21,9 @@ _STATES_USING_START_SLOT = frozenset({MemberState.PENDING, MemberState.STARTING}
 def predict_immediate_starts(
     group: AgentState, exits: Mapping[str, ProcessExited], now: float, rules: MemberRules
 ) -> tuple[SpawnProcess, ...]:
-    """Return the starts that follow these ends for certain; none if any of the ends may lead to something else.
+    """Return the process starts that are certain to follow the given process exits.
+
+    Return none if any of the exits may lead to something else.
 
     Args:
         group: its state before the ends.
@@ -47,7 +51,7 @@ def predict_immediate_starts(
 
 
 def _are_within_restart_limits(group: AgentState, count: int, now: float, rules: MemberRules) -> bool:
-    """Return whether `count` more members may restart, and start, at this moment."""
+    """Return whether `count` more restarts fit the intensity and the limit on concurrent starts."""
     if (
         rules.intensity is not None
         and len(rules.intensity.filter_recent(group.restart_times, now)) + count > rules.intensity.limit
@@ -64,7 +68,7 @@ def _are_within_restart_limits(group: AgentState, count: int, now: float, rules:
 def _will_restart_immediately(
     group: AgentState, member: SupervisedMember | None, exit_: ProcessExited, now: float, rules: MemberRules
 ) -> bool:
-    """Return whether a member starts again at once after its end."""
+    """Return whether a member is restarted without a delay after its process has exited."""
     if (
         member is None
         or member.member_id not in group.configured_fingerprints

@@ -1,4 +1,7 @@
-"""The kinds of restarts, which metrics count. The member's `reason` is the sentence for people."""
+"""Classifies restarts by their cause, for the metrics.
+
+The member's `reason` is the sentence for people.
+"""
 
 from __future__ import annotations
 
@@ -10,23 +13,29 @@ from quaestor_actors.core.states import MemberState
 
 
 class RestartKind(StrEnum):
-    """The reason why the previous process ended. Counters are kept in this order, so new kinds come last."""
+    """The cause of a member's restart, as the metrics count it.
+
+    Counters are kept in this order, so new kinds come last.
+    """
 
     EXITED = "exited"
     """The process ended by itself after it had served."""
     START_FAILED = "start_failed"
-    """The process never served: it did not start, ended early, or was too slow."""
+    """The process never served, because it did not start, exited early or was too slow."""
     UNHEALTHY = "unhealthy"
-    """The agent stopped the process because of its health checks."""
+    """The supervisor stopped the process because it failed its health checks."""
     REPLACED = "replaced"
-    """The process was replaced on purpose: by hand, for its age or size, with others, or for a change."""
+    """The process was replaced on purpose, such as by an operator or for a configuration change.
+
+    It may also be replaced for its age or size, or together with others.
+    """
 
 
 RESTART_KINDS = tuple(RestartKind)
 
 
 def list_restarts(before: AgentState, after: AgentState) -> list[tuple[str, RestartKind]]:
-    """Return the members that one decision restarts, with the kind of each restart."""
+    """Return the members that restart between two states of an agent, each with the restart's cause."""
     return [
         (name, kind)
         for name, member in after.members.items()
@@ -36,7 +45,7 @@ def list_restarts(before: AgentState, after: AgentState) -> list[tuple[str, Rest
 
 
 def classify_restart(before: SupervisedMember, after: SupervisedMember) -> RestartKind | None:
-    """Return the kind of a member's restart; None if the member does not restart."""
+    """Return the cause of a member's restart between two states, or None if it does not restart."""
     will_restart = after.state in {MemberState.PENDING, MemberState.BACKING_OFF}
     has_new_one = after.state in LIVE_STATES and after.incarnation > before.incarnation
     if before.state not in LIVE_STATES or not (will_restart or has_new_one):

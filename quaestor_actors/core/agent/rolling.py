@@ -19,22 +19,28 @@ from quaestor_actors.core.states import MemberState
 CHANGED_REASON = "its configuration changed"
 MANUAL_RESTART_REASON = "restarted by hand, one after the other"
 UNAVAILABLE_STATES = frozenset(MemberState) - HEALTHY_STATES - {MemberState.STOPPED}
-"""The states in which a member counts as unavailable; one that an operator stopped or drained does not."""
+"""The states in which a member counts towards `max_unavailable`.
+
+A member that an operator has stopped or drained does not count.
+"""
 NO_TRAFFIC_STATES = frozenset({MemberState.STARTING, MemberState.DRAINED, MemberState.DEGRADED})
-"""States of a member that gets no requests, so that its end takes nothing away from clients."""
+"""The states in which a member gets no requests, so that clients lose nothing if it is stopped."""
 SERVED_STATES = HEALTHY_STATES | {MemberState.DEGRADED, MemberState.DRAINING}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReplacementChoice:
-    """The members that are replaced now, each with the reason."""
+    """The members that are chosen for replacement now, grouped by how they are replaced."""
 
     stop_first_members: Mapping[str, str]
-    """The members whose processes end before their next ones start, each with the reason."""
+    """The members whose process is stopped before the new one starts, each with the reason."""
     successor_first_members: Mapping[str, str]
-    """The members that get a successor, and end when it serves, each with the reason."""
+    """The members whose new process starts first, and must serve before the old one stops.
+
+    Each comes with the reason.
+    """
     idle_watch_members: Sequence[str]
-    """Members whose idleness must be watched."""
+    """The members that are due for recycling, and must be watched until they become idle."""
 
 
 def choose_replacements(
@@ -48,7 +54,7 @@ def choose_replacements(
     members_with_successor: AbstractSet[str] = frozenset(),
     unconfirmed_members: AbstractSet[str] = frozenset(),
 ) -> ReplacementChoice:
-    """Return the members to replace now.
+    """Choose the members to replace now, within the limits of `max_unavailable` and `max_surge`.
 
     A member that does not serve yet, or serves badly, is replaced at once if its specification has changed or an
     operator restarts it. Clients lose nothing, and the replacement may be the remedy.
@@ -59,7 +65,7 @@ def choose_replacements(
         max_unavailable: how many members may be away at once.
         idle: members that are idle at this moment.
         by_hand: members of a rolling restart that have yet to restart, each with the reason.
-        max_surge: how many members may have a second process; 0: each process ends before the next one starts.
+        max_surge: how many members may have a second process. With 0, each process ends before the next one starts.
         members_with_successor: members that have a second process.
         unconfirmed_members: members that the balancers do not offer again yet.
     """
@@ -135,7 +141,7 @@ def _is_outdated(member: SupervisedMember, configured_members: Mapping[str, str]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rollout:
-    """The last rolling restart of an agent."""
+    """The progress of an agent's current or last rolling restart."""
 
     reason: str = MANUAL_RESTART_REASON
     """The human-readable reason why the members restart."""
@@ -144,9 +150,9 @@ class Rollout:
     restarting_members: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
     """Members that are restarting, each with its incarnation before the restart."""
     abort_reason: str = ""
-    """The reason why the rolling restart was aborted; empty if it was not."""
+    """The reason why the rolling restart was aborted, or an empty string if it was not."""
     number: int = 0
-    """The number of rolling restarts of the agent so far; 0: there was none."""
+    """The number of rolling restarts that the agent has had so far, including this one."""
 
     @property
     def is_active(self) -> bool:
@@ -155,7 +161,7 @@ class Rollout:
 
 
 def begin_member_restarts(rollout: Rollout, members: Mapping[str, SupervisedMember], names: list[str]) -> Rollout:
-    """Return the rollout after these members have begun to restart."""
+    """Return the rolling restart with the named members moved from remaining to restarting."""
     if not names:
         return rollout
     restarting_members = {**rollout.restarting_members, **{name: members[name].incarnation for name in names}}
@@ -166,7 +172,7 @@ def begin_member_restarts(rollout: Rollout, members: Mapping[str, SupervisedMemb
 
 
 def requeue_member(rollout: Rollout, name: str) -> Rollout:
-    """Return the rollout with a member put back at the front of the queue."""
+    """Return the rolling restart with a member put back at the front of its queue."""
     restarting_members = {other: before for other, before in rollout.restarting_members.items() if other != name}
     return replace(
         rollout,
@@ -176,14 +182,14 @@ def requeue_member(rollout: Rollout, name: str) -> Rollout:
 
 
 def remove_from_rollout(rollout: Rollout, name: str) -> Rollout:
-    """Return the rollout without a member that an operator has stopped since."""
+    """Remove a member from the queue of a rolling restart, because an operator has stopped it."""
     return replace(rollout, remaining_members=tuple(other for other in rollout.remaining_members if other != name))
 
 
 def advance_rollout(
     rollout: Rollout, members: Mapping[str, SupervisedMember], unconfirmed_members: AbstractSet[str] = frozenset()
 ) -> Rollout:
-    """Return the rollout without the members that are finished.
+    """Return the rolling restart without its finished members, or aborted if one has failed to serve.
 
     A member is finished when it serves and is offered again, has done its work, was stopped, or left the configuration.
     """
@@ -211,14 +217,14 @@ def advance_rollout(
 
 
 def abort_if_stuck(rollout: Rollout, failed_members: Sequence[str], max_unavailable: int) -> Rollout:
-    """Return the rollout, aborted if too many members have failed for another one to be taken down."""
+    """Abort a rolling restart if its failed members have used up `max_unavailable`."""
     if not rollout.remaining_members or rollout.restarting_members or len(failed_members) < max_unavailable:
         return rollout
     return abort_rollout(rollout, f"{', '.join(failed_members)} failed, and no more than {max_unavailable} may be away")
 
 
 def abort_rollout(rollout: Rollout, reason: str) -> Rollout:
-    """Return the rollout as aborted."""
+    """Return an aborted rolling restart, whose reason also names the members that were not restarted."""
     spared = (
         f"{', '.join(rollout.remaining_members)} not restarted" if rollout.remaining_members else "it was the last one"
     )

@@ -12,11 +12,14 @@ from quaestor_actors.core.restart import RestartType
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec
 
 STARTS_PER_CPU = 4
-"""The members that may start at once per CPU. They share the CPUs, so with more all would miss their deadlines."""
+"""The number of members that may start at the same time, per CPU.
+
+Starting members share the CPUs, so with more of them all would miss their deadlines.
+"""
 
 
 def build_member_rules(agent: AgentSpec, cluster: ClusterSpec, *, cpu_count: int) -> MemberRules:
-    """Return the rules for an agent's members; the cluster's values apply where the agent has none."""
+    """Return the supervision rules for an agent's members, with the cluster's values as defaults."""
     probe, stop, restart = agent.probe, agent.stop, agent.restart
     is_offered = agent.service_names and not agent.exclude_from_registry and (cluster.balancer or cluster.stores)
     return MemberRules(
@@ -58,7 +61,7 @@ def compute_max_surge(agent: AgentSpec) -> int:
 
 
 def explain_no_successor(agent: AgentSpec) -> str:
-    """Return why the members of an agent stop before their next processes start; empty: they get successors.
+    """Return why an agent's members must stop before they are replaced, or "" if they get successors.
 
     Two processes at the same time may do harm: floating members run once in all hosts together, a store has its data
     for itself, and a task would be done twice. Without a health check a successor proves nothing.
@@ -75,7 +78,7 @@ def explain_no_successor(agent: AgentSpec) -> str:
 
 
 def build_registrations(agent: AgentSpec, port: int, incarnation: int) -> tuple[Registration, ...]:
-    """Return the registrations of a member that serves."""
+    """Return the registry entries for a serving member, one for each of its services."""
     if agent.exclude_from_registry:
         return ()
     return tuple(

@@ -19,7 +19,10 @@ MAX_SLOT_HOLD_S = 5.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartSlots:
-    """The starts of all agents in one process. Times are of the caller's monotonic clock."""
+    """The state of the limit on concurrent member starts, which all agents in one process share.
+
+    Times are of the caller's monotonic clock.
+    """
 
     capacity: int
     """The number of members that may start at the same time."""
@@ -35,7 +38,7 @@ def count_free_slots(slots: StartSlots, now: float) -> int:
 
 
 def list_start_times(group: AgentState) -> tuple[float, ...]:
-    """Return when the processes of an agent began that do not serve yet."""
+    """Return the start times of an agent's processes that do not serve yet."""
     return tuple(member.since for member in group.all_processes if member.state is MemberState.STARTING)
 
 
@@ -52,7 +55,7 @@ def is_waiting_for_slot(group: AgentState) -> bool:
 def record_agent_starts(
     slots: StartSlots, agent: str, start_times: tuple[float, ...], *, has_waiting_members: bool
 ) -> StartSlots:
-    """Return the start slots with the current state of an agent.
+    """Return the start slots, updated with the starting and waiting members of one agent.
 
     Args:
         slots: the start slots so far.
@@ -70,7 +73,10 @@ def record_agent_starts(
 
 
 def select_next_agents(slots: StartSlots, now: float) -> tuple[tuple[str, ...], float]:
-    """Return the agents that may start members, and when; the caller asks again after any change."""
+    """Return the agents that may start members next, and the time from which they may.
+
+    The caller asks again after any change.
+    """
     if not slots.waiting_agents:
         return (), now
     if count := count_free_slots(slots, now):

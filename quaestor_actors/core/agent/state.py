@@ -16,14 +16,17 @@ from quaestor_actors.core.states import AgentPhase
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentState:
-    """All members of an agent, by id, in the order of the specification."""
+    """The state of an agent and of all its members.
+
+    The members are kept by id, in the order of the specification.
+    """
 
     members: Mapping[str, SupervisedMember] = field(default_factory=lambda: MappingProxyType({}))
     configured_fingerprints: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
     """The configured members, each with the fingerprint of its `LaunchSpec`."""
     phase: AgentPhase = AgentPhase.WAITING
     reason: str = ""
-    """Why the agent is in this phase, for people."""
+    """A readable explanation of why the agent is in its current phase."""
     is_gate_open: bool = True
     """Whether members may start: the agent's dependencies have been met since its start."""
     retired_incarnations: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
@@ -31,17 +34,20 @@ class AgentState:
     restart_times: tuple[float, ...] = ()
     """The times of recent restarts."""
     held_members: frozenset[str] = frozenset()
-    """The members that restart together. None starts before all have ended and the backoff is over."""
+    """The members that the restart strategy restarts together.
+
+    None of them starts before all have ended and the backoff is over.
+    """
     rollout: Rollout = field(default_factory=Rollout)
     """The last rolling restart."""
     successors: Mapping[str, SupervisedMember] = field(default_factory=lambda: MappingProxyType({}))
-    """The second process of each member that has one, by member id.
+    """The second process of each member that is being replaced, by member id.
 
     It is the successor until that replaces the old process, and then the old process until that ends. Its `member_id`
     comes from `core.member.state.to_successor_id`.
     """
     trial: Trial = field(default_factory=Trial)
-    """The last change of the specification."""
+    """The trial of the last change to the agent's specification."""
     ports: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
     """The fixed port of each member in the newest specification."""
     previous_ports: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
@@ -51,13 +57,13 @@ class AgentState:
     call_watch: CallMonitorState = field(default_factory=CallMonitorState)
     """The results of the calls to the old and the new version during the last change."""
     must_stop_first: bool = False
-    """Whether members end before their successors start, because a port is not free until then."""
+    """Whether old processes must end before new ones start, because a port is not free until then."""
     has_completed: bool = False
     """Whether all members of a one-off step have completed once since the cluster's start."""
     has_time_limit: bool = False
-    """Whether the current run of a one-off step has held up a change."""
+    """Whether the current run of a one-off step has blocked a configuration change."""
     settles_at: float | None = None
-    """When the trial has to be judged again; None: only events change anything."""
+    """The time at which the trial must be evaluated again, or None if only events can change it."""
     is_supervised: bool = False
     """Whether a supervisor manages these members.
 
@@ -66,11 +72,11 @@ class AgentState:
 
     @property
     def all_processes(self) -> list[SupervisedMember]:
-        """Every member, and every second process."""
+        """The processes of all members, including the second process of those being replaced."""
         return [*self.members.values(), *self.successors.values()]
 
     def shares_port(self, process: SupervisedMember) -> bool:
-        """Return whether another process of the same member listens on this one's port."""
+        """Return whether another process of the same member listens on the port of `process`."""
         name = strip_successor_suffix(process.member_id)
         return process.port is not None and any(
             each is not None and each.process != process.process and each.port == process.port
@@ -78,7 +84,7 @@ class AgentState:
         )
 
     def find_process(self, member_id: str) -> SupervisedMember | None:
-        """Return a member or a second process by its name."""
+        """Return the member or the successor with this id, or None if there is none."""
         return self.members.get(member_id) or self.successors.get(strip_successor_suffix(member_id))
 
 
@@ -97,12 +103,15 @@ class StartAll:
 
 @dataclass(frozen=True, slots=True)
 class GateOpened:
-    """The dependencies of the agent are met."""
+    """The event that an agent's dependencies are met, so its members may start."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GateClosed:
-    """No member can start for now. Members that already run keep running, and are not replaced."""
+    """The event that no member of an agent may start for now.
+
+    Members that already run keep running, and are not replaced.
+    """
 
     reason: str
 
@@ -136,26 +145,29 @@ class MembersReconfigured:
     removed_reason: str = "no longer configured"
     """The reason that is reported for members that stop."""
     change_number: int = 0
-    """The number of the change that brings the specification; 0: members get it without a trial."""
+    """The number of the change that brings the specification, or 0 if it applies without a trial."""
     previous_fingerprints: Mapping[str, str] | None = None
-    """The fingerprints of the last good specification, empty for a new agent; None: there is no trial."""
+    """The member fingerprints of the last good specification, or None if there is no trial.
+
+    The mapping is empty for a new agent.
+    """
     stage: TrialStage = TrialStage.REPLACE
     released_members: frozenset[str] = frozenset()
-    """The members that had to stop early, because others need their ports or their data."""
+    """The members that had to stop early, because other members need their ports or their data."""
     stop_reason: str = ""
-    """Why the change has stopped; empty: it has not."""
+    """The reason why the configuration change has stopped, or "" if it has not."""
     ports: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
     """The fixed port of each member."""
     previous_ports: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
     """The fixed port of each member in the last good specification."""
     max_members: int | None = None
-    """The maximum number of members that get the new specification; None: all."""
+    """The maximum number of members that get the new specification, or None for all members."""
     has_new_check: bool = False
-    """Whether the health of members is checked in another way than before."""
+    """Whether the new specification changes the members' health check."""
 
     @property
     def trial(self) -> Trial:
-        """The trial of this specification, before any member runs with it."""
+        """The initial trial of the new specification, before any member runs with it."""
         return Trial(
             change_number=self.change_number,
             goal_fingerprints=self.configured_fingerprints,
@@ -170,7 +182,7 @@ class MembersReconfigured:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberFactReported:
-    """A fact about one member."""
+    """The event that something was observed about one member's process."""
 
     member_id: str
     fact: Fact
@@ -186,7 +198,10 @@ class RestartMember:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RestartRolling:
-    """An operator restarts members one after the other; this replaces an earlier rolling restart."""
+    """An operator's request to restart members one after the other.
+
+    It replaces an earlier rolling restart.
+    """
 
     members: tuple[str, ...]
     reason: str = MANUAL_RESTART_REASON
@@ -194,30 +209,36 @@ class RestartRolling:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RunDue:
-    """The member of a job has to run. Nothing else starts it."""
+    """The event that a job's next run is due.
+
+    Nothing else starts the member of a job.
+    """
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OffersAnswered:
-    """The balancers have answered about processes of `PendingOffers.processes_to_query`."""
+    """The event that the balancers have reported whether they offer an agent's new processes.
+
+    The processes are those of `PendingOffers.processes_to_query`.
+    """
 
     answers: tuple[OfferAnswer, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CallsCounted:
-    """The balancers have answered how calls have ended."""
+    """The event that the balancers have reported their counts of call results."""
 
     change_number: int
-    """The number of the change for which they were asked."""
+    """The number of the change for which the call counts were requested."""
     poll: CallCountSnapshot
 
 
 @dataclass(frozen=True, slots=True)
 class DeadlinesDue:
-    """The deadline of any member may have passed."""
+    """The event that it is time to check the members for expired deadlines."""
 
 
 Event = (

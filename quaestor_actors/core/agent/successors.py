@@ -18,7 +18,7 @@ class SuccessorOutcome(Enum):
     """The successor is starting, or has not passed its trial yet."""
     TAKES_OVER = auto()
     NOT_NEEDED = auto()
-    """The successor's member stops, or the configuration has changed again."""
+    """The successor is not needed, because its member stops or the configuration has changed again."""
     FAILED = auto()
     """The successor ends, and the old process keeps running. There is no automatic retry."""
 
@@ -73,5 +73,8 @@ def judge_successor(
 _RESOURCE_CONFLICT_PATTERN = re.compile(
     r"in use|EADDRINUSE|failed to bind|\block(?:ed|file)?\b|already running|another instance", re.IGNORECASE
 )
-"""Matches how common programs report a port or lock in use. It only decides whether the reason has the hint."""
+"""The pattern of the errors with which common programs report a port or lock in use.
+
+It only decides whether the reason gets the hint about `neverRunTwice`.
+"""
 _NEVER_RUN_TWICE_HINT = " (if it needs a port or a lock of the old process, set neverRunTwice: true)"

@@ -1,4 +1,4 @@
-"""One agent's part in a change: which members get the new specification, and why the change has stopped.
+"""Tracks an agent's trial: which members get a new specification, and why the change has stopped.
 
 The root tells the agent its stage (`core.changes.progress`). To prove the change, one new process must serve for the
 settling time. Old processes stop only in the last stage, unless they must stop first. Members that the change removes
@@ -18,7 +18,10 @@ from quaestor_actors.core.states import MemberState
 
 
 class TrialStage(IntEnum):
-    """How far an agent may go with a change. State files hold the values."""
+    """The stage up to which an agent may apply a configuration change.
+
+    State files hold the values.
+    """
 
     WAIT = 0
     PROVE = 1
@@ -28,39 +31,39 @@ class TrialStage(IntEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Trial:
-    """The last change of an agent's specification."""
+    """The progress of an agent's members in proving the last change to its specification."""
 
     change_number: int = 0
-    """The number of the change; 0: there is none."""
+    """The number of the configuration change, or 0 if there is none."""
     goal_fingerprints: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
     """The fingerprint of each member in the new specification."""
     previous_fingerprints: Mapping[str, str] | None = None
-    """The fingerprint of each member in the last good specification; empty for a new agent.
+    """The fingerprint of each member in the last good specification, which is empty for a new agent.
 
-    None: no rollback is possible, so all members change.
+    None means that no rollback is possible, so all members change.
     """
     stage: TrialStage = TrialStage.REPLACE
     released_members: frozenset[str] = frozenset()
-    """The members that had to stop early, because others need their ports or their data."""
+    """The members that had to stop early, because other members need their ports or their data."""
     max_members: int | None = None
-    """The maximum number of members that get the new specification; None: all."""
+    """The maximum number of members that get the new specification, or None for all members."""
     has_new_check: bool = False
-    """Whether the health of members is checked in another way than before."""
+    """Whether the new specification changes the members' health check."""
     switched_at: Mapping[str, float] = field(default_factory=lambda: MappingProxyType({}))
-    """The time at which each member was switched to the new specification, for those that were."""
+    """The time at which each switched member got the new specification."""
     unproven_since: Mapping[str, float] = field(default_factory=lambda: MappingProxyType({}))
-    """The entries of `switched_at` for the members that have not proven the new specification yet."""
+    """The switch times of the members that have not proven the new specification yet."""
     previously_serving: frozenset[str] = frozenset()
     """The members whose old process was healthy and had to stop first. Their new process must serve, too."""
     is_proven: bool = False
     """Whether a member has served with the new specification for the settling time."""
     may_fail_more_calls: bool = False
-    """Whether a new process seems to fail more calls than the old version.
+    """Whether a new process seems to have a higher call error rate than the old version.
 
     If so, the change waits (`core.agent.failing_calls`).
     """
     stop_reason: str = ""
-    """Why the change has stopped; empty: it has not."""
+    """The reason why the configuration change has stopped, or "" if it has not."""
 
     @property
     def configured_fingerprints(self) -> Mapping[str, str]:
@@ -73,22 +76,28 @@ class Trial:
 
     @property
     def is_open(self) -> bool:
-        """Whether members may get the new specification, and their failure stops the change."""
+        """Whether the trial is in progress: members may get the new specification, and a failure stops it."""
         return self.previous_fingerprints is not None and self.stage > TrialStage.WAIT and not self.stop_reason
 
     @property
     def replaces_processes(self) -> bool:
-        """Whether any member of the last good specification gets another process."""
+        """Whether the change replaces the process of any existing member."""
         return any(map(self.changes_member, self.previous_fingerprints or ()))
 
     @property
     def compares_calls(self) -> bool:
-        """Whether new processes are compared with an old version. A new agent's is among the removed members."""
+        """Whether the call error rate of the new processes is compared with that of an old version.
+
+        For a new agent, the old version is among the removed members.
+        """
         return self.is_open and (self.replaces_processes or not self.previous_fingerprints)
 
     @property
     def keeps_previous_check(self) -> bool:
-        """Whether members keep the previous health check. If processes change too, the successor tests the new one."""
+        """Whether members keep their old health check while the new one is on trial.
+
+        If the processes change too, the successor tests the new health check.
+        """
         is_over = self.is_proven and self.stage is TrialStage.REPLACE and self.max_members is None
         return self.has_new_check and bool(self.previous_fingerprints) and not is_over and not self.replaces_processes
 
@@ -109,11 +118,11 @@ class Trial:
         return self.goal_fingerprints[name] != self.previous_fingerprints.get(name)
 
     def is_applied_to_member(self, member: SupervisedMember) -> bool:
-        """Return whether a member runs with the new specification, and that is a change for it."""
+        """Return whether the change affects a member, and the member already runs the new specification."""
         return self.changes_member(member.member_id) and member.fingerprint == self.goal_fingerprints[member.member_id]
 
     def is_applied_to_process(self, process: SupervisedMember) -> bool:
-        """Return whether a member's process or successor runs with the new specification, and that is a change."""
+        """Return whether the change affects a process or successor that already runs the new specification."""
         name = strip_successor_suffix(process.member_id)
         return self.changes_member(name) and process.fingerprint == self.goal_fingerprints[name]
 
@@ -177,7 +186,10 @@ def is_serving_or_starting(member: SupervisedMember) -> bool:
 
 
 def _is_stopped_by_operator(member: SupervisedMember | None) -> bool:
-    """Return whether an operator has stopped a member. It proves nothing, and changes at the commit."""
+    """Return whether an operator has stopped a member.
+
+    Such a member proves nothing, and gets the new specification at the commit.
+    """
     return member is not None and member.is_stopped_by_operator
 
 
@@ -198,7 +210,7 @@ def choose_goals(
     with_successor: AbstractSet[str],
     blocked_members: AbstractSet[str],
 ) -> Mapping[str, str]:
-    """Return the fingerprint of each member: the new one for members that may switch to it now.
+    """Return the fingerprint that each member should run now: the new one if it may switch, else the old.
 
     Args:
         trial: the current trial.
@@ -233,7 +245,10 @@ def choose_goals(
 
 
 def _rank_for_rollout(member: SupervisedMember | None) -> int:
-    """Return a member's place in the order of a change. Clients lose nothing if it does not serve."""
+    """Return a member's sort key for the order in which members get a new specification.
+
+    Members that do not serve come first, because clients lose nothing by their replacement.
+    """
     if member is None or member.state not in HEALTHY_STATES:
         return 0
     # A drained member gets no successor, so it stops only after another one has proven the change.
@@ -271,7 +286,10 @@ def judge_trial(
     *,
     unconfirmed_ids: AbstractSet[str] = frozenset(),
 ) -> Trial:
-    """Return the trial after a check of its processes. Those that the balancers have not confirmed prove nothing."""
+    """Return the trial, updated with which new processes have failed or proven the specification.
+
+    Processes that the balancers have not confirmed prove nothing.
+    """
     if trial.is_proven and trial.previous_fingerprints is None:
         return trial
     for name, failure in _find_failures(trial, members):
@@ -302,7 +320,7 @@ def _is_unproven(trial: Trial, name: str, member: SupervisedMember | None) -> bo
 def _iter_settle_times(
     trial: Trial, members: Mapping[str, SupervisedMember], successors: Mapping[str, SupervisedMember], settle_s: float
 ) -> Iterator[float]:
-    """Yield when each process that serves with the new specification has done so for the settling time."""
+    """Yield the time at which each process with the new specification completes the settle time."""
     for name, since in trial.switched_at.items():
         member = members.get(name)
         is_new = trial.previous_fingerprints is None or trial.changes_member(name)
@@ -343,7 +361,10 @@ def _find_failures(trial: Trial, members: Mapping[str, SupervisedMember]) -> Ite
 
 
 def fail_trial(trial: Trial, name: str, reason: str) -> Trial:
-    """Return the trial as stopped, because a member's new process has failed. The member is rolled back."""
+    """Return the trial marked as stopped, because a member's new process has failed.
+
+    The member is rolled back.
+    """
     taken, attempts = (
         {n: at for n, at in each.items() if n != name} for each in (trial.switched_at, trial.unproven_since)
     )
@@ -356,14 +377,17 @@ def fail_trial(trial: Trial, name: str, reason: str) -> Trial:
 def find_settle_time(
     trial: Trial, members: Mapping[str, SupervisedMember], successors: Mapping[str, SupervisedMember], settle_s: float
 ) -> float | None:
-    """Return when the first new process completes the settling time; None: none serves, or one already has."""
+    """Return the time at which the first new process completes the settle time.
+
+    The result is None if no new process serves, or if one has already completed it.
+    """
     if trial.stop_reason or trial.is_proven or trial.may_fail_more_calls:
         return None
     return min(_iter_settle_times(trial, members, successors, settle_s), default=None)
 
 
 def find_finished_stage(trial: Trial, members: Mapping[str, SupervisedMember]) -> TrialStage:
-    """Return the last stage that the agent has finished."""
+    """Return the last trial stage that the agent has finished."""
     if trial.previous_fingerprints is None:
         needs_proof = bool(trial.change_number) and any(
             member.wanted for member in members.values() if member.configured

@@ -1,4 +1,4 @@
-"""Decides when a message is sent to a receiver, and when again: a pure state machine for each receiver.
+"""A pure state machine per receiver that decides when alert messages are sent and retried.
 
 Messages about one incident arrive in their order. Those about others do not wait for one that the receiver refuses.
 """
@@ -28,7 +28,7 @@ class PendingNotification:
     problem: str = ""
     """Why the last attempt failed."""
     due_at: float = 0.0
-    """When the next attempt is due, in monotonic seconds; 0: at once."""
+    """The monotonic time at which the next delivery attempt is due, or 0 for at once."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,19 +37,22 @@ class NotificationOutbox:
 
     notifications: tuple[PendingNotification, ...] = ()
     in_flight_number: int | None = None
-    """The number of the notification that is being sent."""
+    """The sequence number of the notification that is being sent."""
     last_number: int = 0
     """The number of the newest notification."""
 
 
 def enqueue_message(outbox: NotificationOutbox, message: AlertMessage, *, at: float) -> NotificationOutbox:
-    """Return the outbox with one more message, written at this time in seconds since the epoch."""
+    """Return the outbox with a message appended.
+
+    `at` is the message's creation time, in seconds since the epoch.
+    """
     notification = PendingNotification(number=outbox.last_number + 1, message=message, at=at)
     return replace(outbox, notifications=(*outbox.notifications, notification), last_number=notification.number)
 
 
 def find_due_notification(outbox: NotificationOutbox, now: float) -> PendingNotification | None:
-    """Return the notification to send now; None: there is none, or one is in flight."""
+    """Return the notification to send now, or None if none is due or one is in flight."""
     if outbox.in_flight_number is not None:
         return None
     return min(
@@ -60,7 +63,10 @@ def find_due_notification(outbox: NotificationOutbox, now: float) -> PendingNoti
 
 
 def find_next_due_time(outbox: NotificationOutbox) -> float | None:
-    """Return when the next notification is due, in monotonic seconds; None: there is none, or one is in flight."""
+    """Return the monotonic time at which the next notification is due.
+
+    The result is None if there is no notification, or if one is in flight.
+    """
     return (
         None
         if outbox.in_flight_number is not None

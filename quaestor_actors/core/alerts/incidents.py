@@ -20,43 +20,58 @@ from quaestor_actors.core.spec import IncidentKind, ReceiverSpec
 GROUPING_WINDOW_S = 5.0
 """The seconds to wait for further failures that belong in the same message."""
 MIN_ALERT_INTERVAL_S = 60.0
-"""The minimum seconds between two messages about new incidents of a kind. Those in between share the next one."""
+"""The minimum seconds between two alerts about new incidents of the same kind.
+
+Incidents that begin in between share the next alert.
+"""
 RESTART_GRACE_S = 30.0
-"""The seconds after a restart in which no incident is resolved: its supervisor may not have reported yet."""
+"""The seconds after a restart during which no incident is resolved.
+
+The supervisor of the affected agent may not have reported yet.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AlertCondition:
-    """Something that is wrong now."""
+    """A current problem that may cause an alert, such as an unhealthy member or a lost host."""
 
     subject: str
-    """The name of the affected thing, which stays the same while the condition lasts: `Worker/2`, `host a3`."""
+    """The name of what the condition affects, such as `Worker/2` or `host a3`.
+
+    It stays the same while the condition lasts.
+    """
     kind: IncidentKind
     since: float
     """When the condition began, in seconds since the epoch."""
     reason: str
     """A readable explanation of the condition."""
     agent: str = ""
-    """The name of the agent or actor; empty: it concerns the cluster."""
+    """The name of the affected agent or actor, or "" if the condition concerns the cluster."""
     is_delayed: bool = False
-    """Whether the condition may pass by itself, and so counts only after the receiver's `unhealthySeconds`."""
+    """Whether the condition causes an alert only after the receiver's `unhealthySeconds`.
+
+    Such a condition may pass by itself.
+    """
     member: str = ""
     """The member whose output may explain the condition."""
     stage: str = ""
-    """The stage of the condition. Each new stage causes another message."""
+    """The stage that the problem has reached; each new stage causes another alert."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConditionsObserved:
-    """Everything that is wrong now."""
+    """The event that lists all current alert conditions."""
 
     conditions: tuple[AlertCondition, ...]
     uncertain_subjects: frozenset[str] = frozenset()
-    """The subjects that may or may not recover soon; nothing changes for them. All others are healthy."""
+    """The names of the members or hosts whose recovery is still uncertain.
+
+    Their incidents do not change. All other subjects without a condition are healthy.
+    """
     at: float
-    """The time in seconds since the epoch."""
+    """The time of the observation, in seconds since the epoch."""
     is_last: bool = False
-    """Whether the cluster is stopping, so that no alert may wait for others."""
+    """Whether the cluster is stopping, so that alerts are sent without waiting to be grouped."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -64,16 +79,22 @@ class Incident:
     """A failure that was reported to the receiver, and is not resolved."""
 
     subjects: tuple[str, ...]
-    """The names of the affected things. The first one names the incident."""
+    """The names of the members, hosts or other things that the incident affects.
+
+    The first one names the incident.
+    """
     kind: IncidentKind
     since: float
     """When the incident began, in seconds since the epoch."""
     stages: frozenset[str]
-    """The stages that were reported to the receiver."""
+    """The stages of the incident's conditions that were already reported to the receiver."""
 
 
 class AlertAction(StrEnum):
-    """The purpose of a message, in the words of PagerDuty, which others use, too."""
+    """Whether an alert message opens or resolves an incident.
+
+    The values are PagerDuty's terms, which other services use, too.
+    """
 
     TRIGGER = "trigger"
     RESOLVE = "resolve"
@@ -86,7 +107,7 @@ class SendAlert:
     action: AlertAction
     incident: Incident
     conditions: tuple[AlertCondition, ...] = ()
-    """The conditions that are new to the receiver; empty: the incident is resolved."""
+    """The conditions that are new to the receiver, or none if the incident is resolved."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,7 +116,7 @@ class PendingAlert:
 
     condition: AlertCondition
     due_at: float
-    """When the condition begins to count, in monotonic seconds."""
+    """The monotonic time from which the condition may be reported."""
     is_active: bool = True
     """Whether the condition was in the last observation; if not, it may have passed."""
 
@@ -116,7 +137,9 @@ class IncidentState:
 def decide_alerts(
     state: IncidentState, observation: ConditionsObserved, now: float, receiver: ReceiverSpec
 ) -> tuple[IncidentState, tuple[SendAlert, ...]]:
-    """Return the state after an observation, and the messages that follow, in order.
+    """Return the new incident state and the alerts to send, given the current alert conditions.
+
+    The alerts are in the order in which they must be sent.
 
     Args:
         state: the state before the observation.
@@ -174,7 +197,10 @@ def _format_stage(condition: AlertCondition) -> str:
 
 
 def _list_reported_stages(conditions: Iterable[AlertCondition]) -> frozenset[str]:
-    """Return the stages that a report of these conditions covers. "Given up" implies "unhealthy"."""
+    """Return the incident stages that count as reported once an alert about these conditions is sent.
+
+    "Given up" implies "unhealthy".
+    """
     found = {_format_stage(condition) for condition in conditions}
     return frozenset(found | {each.replace(IncidentKind.GIVEN_UP, IncidentKind.UNHEALTHY) for each in found})
 
@@ -187,7 +213,7 @@ def _update_pending_alert(
     now: float,
     receiver: ReceiverSpec,
 ) -> PendingAlert | None:
-    """Return the pending alert about a subject; None: there is nothing to report."""
+    """Return the updated pending alert about one subject, or None if there is nothing to report."""
     if condition is None:
         # It may fail again at once. What was given up is started by somebody, or reported in another way.
         return replace(before, is_active=False) if before is not None and before.condition.is_delayed else None
@@ -205,7 +231,10 @@ def _update_pending_alert(
 def _select_due_conditions(
     pending_alerts: Mapping[str, PendingAlert], last_sent_at: Mapping[IncidentKind, float], now: float, *, is_last: bool
 ) -> tuple[AlertCondition, ...]:
-    """Return the conditions to report now. Of members that crash together, some may serve for a moment."""
+    """Return the alert conditions to report now.
+
+    Of members that crash together, some may serve for a moment.
+    """
     due: dict[IncidentKind, list[PendingAlert]] = {}
     for pending in pending_alerts.values():
         if pending.due_at <= now:
@@ -222,7 +251,7 @@ def _select_due_conditions(
 def _compute_send_time(
     kind: IncidentKind, group: Iterable[PendingAlert], last_sent_at: Mapping[IncidentKind, float]
 ) -> float:
-    """Return when to report the conditions of a kind that are already due."""
+    """Return the time at which to send the alert for the due conditions of one kind."""
     return max(
         min(pending.due_at for pending in group) + GROUPING_WINDOW_S,
         last_sent_at.get(kind, -math.inf) + MIN_ALERT_INTERVAL_S,
@@ -237,7 +266,7 @@ def _build_sort_key(condition: AlertCondition) -> tuple[str, int, str]:
 def _build_trigger_alerts(
     due_conditions: Iterable[AlertCondition], incidents: Mapping[str, Incident]
 ) -> list[SendAlert]:
-    """Return a message for each incident that has become worse, and one for all new conditions of a kind."""
+    """Return an alert for each incident that has become worse, and one per kind of new condition."""
     groups: dict[Incident | IncidentKind, list[AlertCondition]] = {}
     for condition in sorted(due_conditions, key=_build_sort_key):
         groups.setdefault(incidents.get(condition.subject, condition.kind), []).append(condition)

@@ -1,4 +1,4 @@
-"""The messages about incidents, in words and as documents."""
+"""Builds the alert messages about incidents, as text and as JSON."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ _MAX_REASON_LENGTH: Final = 250
 OUTPUT_CHARACTERS: Final = 1000
 """The maximum length of the output in a message. Slack accepts 3000 characters in one text."""
 _NUMBER_PATTERN: Final = re.compile(r"\d+")
-"""Matches numbers: ports and pids differ among members that fail for the same reason."""
+"""The pattern of numbers, which are ignored when failure reasons are compared.
+
+Ports and pids differ among members that fail for the same reason.
+"""
 
 _PHRASES_BY_KIND: Final[Mapping[IncidentKind, tuple[str, str]]] = {
     IncidentKind.GIVEN_UP: ("was given up", "were given up"),
@@ -57,7 +60,10 @@ class AlertMessage:
     kind: str
     cluster: str
     host: str
-    """The host that reports it; without `hosts` in the configuration, the name of the machine."""
+    """The host that reports the incident.
+
+    Without `hosts` in the configuration, it is the name of the machine.
+    """
     summary: str
     """A description of the incident in one line."""
     reason: str
@@ -66,7 +72,7 @@ class AlertMessage:
     since: str
     """When the incident began, in ISO 8601 and UTC."""
     duration: str
-    """How long the incident lasted, in words; empty: it is not over."""
+    """The duration of the incident as readable text, or "" if it is not over."""
     command: str
     """The command line that shows more about the incident."""
 
@@ -80,7 +86,7 @@ class AlertMessage:
 
     @property
     def placeholder_values(self) -> dict[str, str]:
-        """The values of the placeholders."""
+        """The values that this message gives to a receiver's template placeholders, by name."""
         return {name.capitalize(): str(value) for name, value in to_document(self).items()}
 
 
@@ -108,7 +114,7 @@ if TYPE_CHECKING:
 
 
 def serialize_message(message: AlertMessage) -> AlertMessageJson:
-    """Return a message as the alert file has it."""
+    """Return an alert message in the JSON form that the alert file stores."""
     return {
         "id": message.id,
         "action": message.action,
@@ -125,7 +131,7 @@ def serialize_message(message: AlertMessage) -> AlertMessageJson:
 
 
 def to_document(message: AlertMessage) -> SentAlertJson:
-    """Return the document that programs get, and webhooks without a `body`."""
+    """Return the JSON form of a message that is sent to programs, and to webhooks without a `body`."""
     return {**serialize_message(message), "text": message.text}
 
 

@@ -1,4 +1,4 @@
-"""Fills the placeholders in the texts of a receiver: `{Summary}` and others of a message, and `{secret:NAME}`."""
+"""Fills in placeholders such as `{Summary}` and `{secret:NAME}` in a receiver's templates."""
 
 from __future__ import annotations
 

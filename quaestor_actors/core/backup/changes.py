@@ -13,7 +13,10 @@ from quaestor_actors.core.peers.keys import ValueName
 from quaestor_actors.core.store import MAX_OPERATIONS, Delete, Operation, Put
 
 BATCH_BYTES: Final = 250_000
-"""The maximum size of a batch. etcd accepts 1.5 MB, but less has to reach its disks within a second."""
+"""The maximum size in bytes of one batch of writes to etcd.
+
+etcd accepts 1.5 MB, but a batch must be small enough to reach its disks within a second.
+"""
 ENTRY_BYTES: Final = 64
 """The approximate bytes that etcd stores for a change besides its key and its value."""
 PAGE_FACTOR: Final = 1.25
@@ -21,13 +24,19 @@ PAGE_FACTOR: Final = 1.25
 
 
 def compare_values(backup: Backup, current: Mapping[ValueName, str]) -> Iterator[tuple[ValueName, str | None]]:
-    """Yield the values to delete (None), and then those to write. Groups that the backup does not know keep theirs."""
+    """Yield the name and the new value of each group value that a restore changes.
+
+    Deletions come first, with None as the value. Groups that are not in the backup keep their values.
+    """
     yield from ((name, None) for name in current if name.group in backup.groups and name not in backup.values)
     yield from ((name, value) for name, value in backup.values.items() if current.get(name) != value)
 
 
 def count_changes(backup: Backup, current: Mapping[ValueName, str]) -> dict[tuple[str, str], Counter[str]]:
-    """Return how many keys are to `add`, `replace` and `delete`, for each group and state with any."""
+    """Return how many keys a restore would `add`, `replace` and `delete`, by group and state.
+
+    Groups and states without changes are left out.
+    """
     counts: defaultdict[tuple[str, str], Counter[str]] = defaultdict(Counter)
     for name, value in compare_values(backup, current):
         counts[name.group, name.state]["delete" if value is None else "replace" if name in current else "add"] += 1
@@ -35,13 +44,13 @@ def count_changes(backup: Backup, current: Mapping[ValueName, str]) -> dict[tupl
 
 
 def list_operations(backup: Backup, current: Mapping[ValueName, str]) -> Iterator[Operation]:
-    """Yield the operations that give the groups of a backup its values."""
+    """Yield the etcd operations that restore the group values of a backup."""
     for name, value in compare_values(backup, current):
         yield Delete(key=name.path) if value is None else Put(key=name.path, value=value)
 
 
 def describe_space_shortage(backup: Backup, current: Mapping[ValueName, str], space: DatabaseSpace) -> str:
-    """Return why a restore would fill etcd before its end; empty: it fits, by an estimate.
+    """Return why etcd has too little space for a restore, or "" if it is estimated to fit.
 
     Deletions free no space: previous values take space until the history is compacted.
     """
@@ -56,7 +65,10 @@ def describe_space_shortage(backup: Backup, current: Mapping[ValueName, str], sp
 
 
 def split_into_batches(operations: Iterable[Operation]) -> Iterator[list[Operation]]:
-    """Yield at least one batch of operations. Each fits a transaction, and leaves room for one more operation."""
+    """Split etcd operations into batches that each fit in one transaction.
+
+    There is at least one batch, and each has space for one more operation.
+    """
     batch: list[Operation] = []
     size = 0
     for each in operations:
@@ -70,7 +82,7 @@ def split_into_batches(operations: Iterable[Operation]) -> Iterator[list[Operati
 
 
 def assign_records(saved_records: Mapping[JobName, JobHistory], jobs: Iterable[JobName]) -> dict[JobName, JobHistory]:
-    """Return the record for each job whose agent a backup knows.
+    """Return the saved history to restore for each job whose agent is in the backup.
 
     A job takes the record of its own host. The hosts may be others now: then it takes that of another, a paused one
     first, because a pause is easier to undo than a run.

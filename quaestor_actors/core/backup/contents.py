@@ -1,4 +1,4 @@
-"""What a backup contains. Nothing in it depends on etcd's version, its hosts, or the spelling of its keys."""
+"""The contents of a backup, independent of etcd's version, hosts and key layout."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from quaestor_actors.core.peers.keys import ValueName
 
 
 class JobName(NamedTuple):
-    """A job with a record of its own."""
+    """The agent and host that identify a job's history in a backup."""
 
     agent: str
     host: str = ""
-    """The job's host; empty: the job floats, or its cluster has one host."""
+    """The job's host, or "" if the job floats or its cluster has only one host."""
 
     def __str__(self) -> str:
         return f"{self.agent}@{self.host}" if self.host else self.agent
@@ -28,16 +28,19 @@ class Backup:
     taken_at: float
     """When the backup was taken, in seconds since the epoch."""
     cluster: str = ""
-    """The name of the cluster; empty: the backup has only groups."""
+    """The name of the cluster, or "" if the backup contains only groups."""
     only_group: str = ""
-    """The group that was asked for; empty: it has all groups of its etcd."""
+    """The one group that was backed up, or "" if the backup has all groups of its etcd."""
     source_id: str = ""
-    """A random text that etcd keeps for backups of this scope. It is lost with the data, and restored with them.
-    Empty: there was no etcd, or it refused the text."""
+    """A random id that shows whether two backups come from the same etcd data.
+
+    etcd keeps one for each backup scope. It is lost with the data, and restored with them. It is empty if there was no
+    etcd, or if etcd refused to store it.
+    """
     is_local: bool = False
-    """Whether the groups were in the peers daemon's own etcd for one machine."""
+    """Whether the groups were stored in the single-machine etcd that the peers daemon runs."""
     highest_revision: int = 0
-    """An upper bound of all tokens and revisions that had been issued; 0: there was no etcd."""
+    """An upper bound of all fencing tokens and revisions issued so far, or 0 if there was no etcd."""
     groups: frozenset[str] = frozenset()
     """The names of all groups that had members or values."""
     values: Mapping[ValueName, str] = field(default_factory=dict)
@@ -57,7 +60,10 @@ def select_group(backup: Backup, group: str) -> Backup:
 
 
 def describe_loss(previous: Backup, new: Backup) -> str:
-    """Return why a file may have data that a new backup lacks, as the rest of a sentence; empty: it has none."""
+    """Return why overwriting a previous backup with a new one may lose data, or "" if it is safe.
+
+    The text is the rest of a sentence about the file.
+    """
     if (scope := _describe_scope(previous)) != _describe_scope(new):
         return f"has a backup of {scope}, and the new one is of {_describe_scope(new)}"
     if previous.highest_revision and not (previous.source_id and previous.source_id == new.source_id):

@@ -21,7 +21,7 @@ from quaestor_actors.core.store import Delete, KeyValue, Operation, Put
 
 
 def list_groups(entries: Iterable[KeyValue]) -> dict[str, GroupState]:
-    """Return the groups that have keys among these entries, by name."""
+    """Return the state of each group that has keys among these etcd entries, by group name."""
     by_group: dict[str, list[KeyValue]] = {}
     for entry in entries:
         if (parsed := keys.parse_group_key(entry.key)) is not None:
@@ -32,7 +32,10 @@ def list_groups(entries: Iterable[KeyValue]) -> dict[str, GroupState]:
 
 
 def find_leaders(groups: Mapping[str, GroupState], lease: int = 0) -> dict[str, str]:
-    """Return the leaders that must hand over, by group. Other programs in an election cannot be asked."""
+    """Return the leaders that must hand over their leadership to the restore, by group.
+
+    Other programs that take part in an election cannot be asked to hand over.
+    """
     leaders = {name: group.leader for name, group in groups.items() if group.leader is not None}
     return {
         name: each.value for name, each in leaders.items() if each.lease != lease and keys.is_member_candidate(each)
@@ -42,7 +45,9 @@ def find_leaders(groups: Mapping[str, GroupState], lease: int = 0) -> dict[str, 
 def plan_takeover(
     groups: Mapping[str, GroupState], restored_groups: Iterable[str], lease: int, by: str
 ) -> Iterator[Operation]:
-    """Yield the next operations. The restore leads when there are none, and `find_leaders` finds none.
+    """Yield the next etcd operations by which a restore becomes the leader of all groups.
+
+    The restore leads when there are no more operations, and `find_leaders` finds no leader.
 
     Args:
         groups: as the store has them now.
@@ -61,7 +66,10 @@ def plan_takeover(
 
 
 def build_resignation(group: str, lease: int) -> list[Operation]:
-    """Return the transaction that lets the next member lead, and tells it why."""
+    """Return the etcd operations that end the restore's leadership of a group.
+
+    They let the next member lead, and tell it why.
+    """
     why = Put(
         key=keys.build_end_reason_key(group),
         value=encode_end_reason(RESTORE_CANDIDATE, "the backup is restored"),

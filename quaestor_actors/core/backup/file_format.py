@@ -1,4 +1,6 @@
-"""The file of a backup: lines of JSON. The first describes it, and the last has the SHA-256 of all lines before it.
+"""The backup file format: JSON lines, with a header first and a SHA-256 checksum last.
+
+The checksum covers all lines before it.
 
 Readers ignore unknown fields. A new kind of line needs a new version.
 """
@@ -50,12 +52,12 @@ if TYPE_CHECKING:
         job: str
         host: str
         record: str
-        """The text of `format_job_record`."""
+        """The job's history, as formatted by `format_job_record`."""
 
     class _StepLineJson(TypedDict):
         step: str
         record: str
-        """The text of `core.hosts.step_record.format_runs`."""
+        """The runs of the one-off step, as formatted by `core.hosts.step_record.format_runs`."""
 
 
 class UnusableBackupError(ValueError):
@@ -63,7 +65,7 @@ class UnusableBackupError(ValueError):
 
 
 def format_backup(backup: Backup) -> Iterator[bytes]:
-    """Yield the lines of the file."""
+    """Yield the lines of the file that stores a backup."""
     checksum = sha256()
     for document in _list_documents(backup):
         line = f"{_encode(document)}\n".encode(errors="backslashreplace")
@@ -73,7 +75,7 @@ def format_backup(backup: Backup) -> Iterator[bytes]:
 
 
 def parse_header(line: bytes) -> Backup:
-    """Return a backup without its values and records, from the first line.
+    """Parse the first line of a backup file into a backup without values and records.
 
     Raises:
         UnusableBackupError: it is damaged, or of a later version.

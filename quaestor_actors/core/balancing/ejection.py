@@ -1,8 +1,9 @@
-"""Which members of a service fail clearly more calls than their siblings, and what share of the calls they still get.
+"""Decides which members of a service are ejected for failing calls, and what share they still get.
 
-A member's first failure begins a *run*. The run is compared with what the siblings did in the same time, so a failure
-of all members ejects none. It ends when the member is no worse than they are, or with its *ejection*. After a delay,
-an ejected member is on *probation*: it gets a few calls, and more with each one that does not eject it again.
+A member's first failure begins a *failure window*. The window is compared with what the siblings did in the same time,
+so a failure of all members ejects none. It ends when the member is no worse than they are, or with its *ejection*.
+After a delay, an ejected member is on *probation*: it gets a few calls, and more with each one that does not eject it
+again.
 
 The balancer and the SDK's channels both decide with this module, so it imports only the standard library. The state
 changes in place, because a channel records each call.
@@ -19,70 +20,98 @@ from quaestor_actors.util.backoff import grow_delay
 
 ERROR_RATE_MARGIN = 0.05
 ODDS_RATIO = 2.0
-"""The factor by which the odds of an error must be higher, in addition to the margin between the error rates."""
+"""The factor by which a member's odds of an error must exceed its siblings' for an ejection.
+
+The margin between the error rates must be reached, too.
+"""
 
 AFFINITY_MARGIN = 0.75
-"""The margin for a service with affinity, as a fraction of the calls that succeed elsewhere. Its members get different
-calls: all those of one broken session fail at the same member, whichever it is. A broken member fails nearly all."""
+"""The error rate margin for ejections in a service with session affinity.
+
+It is a fraction of the calls that succeed on other members. The members of such a service get different calls: all
+those of one broken session fail at the same member, whichever it is. A broken member fails nearly all.
+"""
 
 EVIDENCE_THRESHOLD = 13.0
-"""The logarithm of the likelihood ratio from which chance does not explain a difference: about one in a million."""
+"""The log-likelihood ratio at which a member's higher error rate counts as significant.
+
+It corresponds to a chance of about one in a million.
+"""
 
 PROBATION_EVIDENCE_THRESHOLD = 3.0
-"""The threshold for a member on probation. One failed call is enough, unless its siblings fail, too."""
+"""The log-likelihood ratio at which a member on probation is ejected again.
+
+One failed call is enough, unless its siblings fail, too.
+"""
 
 MIN_FAILURES_TO_EJECT = 3
 """The minimum number of failures that ejects a member."""
 
 EXPECTED_FAILURES = 10
-"""The number of predicted failures from which the calls before a run count, too.
+"""The number of expected sibling failures from which the siblings' earlier successes count, too.
 
-That applies if the siblings have no failure, although the member's error rate predicts this many.
+If the siblings have no failure, although the member's error rate predicts this many, the successful calls before the
+failure window are included in the comparison.
 """
 
 MAX_RUN_CALLS = 1_000
 MAX_RUN_S = 60.0
-"""The seconds after which an undecided run restarts, so that old failures do not eject a member."""
+"""The seconds after which a member's failures are counted anew if they have not led to an ejection.
+
+This keeps old failures from ejecting a member.
+"""
 
 FIRST_DELAY_S = 3.0
 MAX_DELAY_S = 30.0
-"""The longest time from an ejection to the probation. The delay doubles with each ejection in a row."""
+"""The maximum seconds for which a member stays ejected before its probation begins.
+
+The duration doubles with each ejection in a row.
+"""
 
 PROBATION_START_FRACTION = 0.03
 """The fraction of the service's calls that a member gets at the start of its probation."""
 
 PROBATION_GROWTH = 3
 PROBATION_CALLS = 50
-"""The number of calls after which the probation ends. Each multiplies the share by `PROBATION_GROWTH`."""
+"""The number of calls after which a member's probation ends.
+
+Each call multiplies its share by `PROBATION_GROWTH`.
+"""
 
 IDLE_RESET_S = 60.0
 """The seconds without any call to the service after which all its members get their full shares again."""
 
 SIBLING_WINDOW_CALLS = 20
 SIMILAR_ERROR_RATIO = 0.75
-"""The fraction of the member's error rate at which a window of sibling calls starts the probation early."""
+"""The ratio of the siblings' error rate to an ejected member's at which its probation starts early.
+
+The siblings' rate is that of their last full window of calls.
+"""
 
 SUSPECT_FAILURES = 2
-"""The number of failures in a row after which a member's low load says nothing: it may only fail quickly."""
+"""The number of failed calls in a row after which a member's low load is no longer trusted.
+
+The load may be low only because its calls fail quickly.
+"""
 
 HALF_LIFE_S = 10.0
-"""The seconds after which a call counts half in the reported error rate."""
+"""The half-life in seconds of a call's weight in the reported error rate."""
 
 MIN_CALL_WEIGHT = 0.02
 """The decayed call count below which a member has no error rate."""
 
 CHECK_INTERVAL_S = 0.02
-"""The minimum seconds between two checks of all open runs that the calls of siblings trigger."""
+"""The minimum seconds between two ejection checks of all members that calls of siblings trigger."""
 
 K = TypeVar("K", bound=Hashable)
 
 
 class CallCounts(NamedTuple):
-    """The number of calls that have ended, and of those that failed."""
+    """A count of ended calls, and of the failed calls among them."""
 
     ended: int = 0
     failed: int = 0
-    """The number of calls that failed, and not because of their caller."""
+    """The number of failed calls, not counting failures that the caller caused."""
 
     @property
     def error_rate(self) -> float:
@@ -90,11 +119,11 @@ class CallCounts(NamedTuple):
         return self.failed / self.ended if self.ended else 0.0
 
     def add(self, other: CallCounts) -> CallCounts:
-        """Return the sum."""
+        """Return the sum of these call counts and `other`."""
         return CallCounts(self.ended + other.ended, self.failed + other.failed)
 
     def subtract(self, other: CallCounts) -> CallCounts:
-        """Return the difference."""
+        """Return these call counts minus `other`."""
         return CallCounts(self.ended - other.ended, self.failed - other.failed)
 
 
@@ -106,7 +135,7 @@ _NO_CALLS = CallCounts()
 def fails_clearly_more(
     own: CallCounts, others: CallCounts, *, evidence: float = EVIDENCE_THRESHOLD, margin: float = ERROR_RATE_MARGIN
 ) -> bool:
-    """Return whether an error rate is clearly higher than another one, and chance does not explain that."""
+    """Return whether a member's error rate is higher than its siblings', with statistical significance."""
     if not _has_higher_error_rate(own, others, margin):
         return False
     return (
@@ -116,7 +145,7 @@ def fails_clearly_more(
 
 
 def draw_member(shares: Mapping[K, float], *, others: int, chance: float) -> K | None:
-    """Return which of the members with a fixed share gets a call; None: one of the others, which go by their load.
+    """Randomly pick the member with a reduced share that gets a call, or None to choose by load.
 
     Args:
         shares: The members with a fixed share, compared with 1 for each of the others.
@@ -146,17 +175,17 @@ def _compute_log_likelihood(calls: CallCounts) -> float:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ejection:
-    """Why a member gets fewer calls than its siblings."""
+    """The record of a member's ejection: when it began, and the call counts that caused it."""
 
     since: float
-    """The time of the first ejection in a row."""
+    """The time at which the current series of ejections began."""
     own_calls: CallCounts
     sibling_calls: CallCounts
-    """The siblings' calls that were compared in these ejections."""
+    """The siblings' call counts with which the member's calls were compared."""
 
     @property
     def reason(self) -> str:
-        """The comparison of the calls, as a readable sentence."""
+        """A readable sentence that compares the member's failed calls with those of its siblings."""
         own_calls, sibling_calls = self.own_calls, self.sibling_calls
         return (
             f"{own_calls.failed} of {own_calls.ended} calls failed, and {sibling_calls.failed} of "
@@ -166,42 +195,45 @@ class Ejection:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberErrors:
-    """What is known about the errors of one member."""
+    """The call counts, error rate and ejection of one member."""
 
     total_calls: CallCounts = _NO_CALLS
-    """All recorded calls."""
+    """The counts of all recorded calls to the member."""
     recent_calls: CallCounts = _NO_CALLS
     """The calls from which the error rate is computed; older ones count less."""
     error_rate: float | None = None
-    """The error rate of the recent calls, from 0 to 1; None: there are none."""
+    """The error rate of the recent calls, from 0 to 1, or None if there are no recent calls."""
     ejection: Ejection | None = None
-    """Why the member gets fewer calls; None: it gets its full share."""
+    """The ejection that reduces the member's share of the calls, or None if it gets its full share."""
 
 
 @dataclass(slots=True, kw_only=True)
 class _FailureRun:
-    """The calls of a member since a failure."""
+    """The calls counted since a member's first failure, to decide whether to eject the member."""
 
     began_at: float
     pool_calls_before: CallCounts
     successes_before: int
-    """The number of successful calls in a row that the service had when the run began."""
+    """The number of successful calls in a row that the service had when the failure window began."""
     evidence_threshold: float
     own_calls: CallCounts = _NO_CALLS
 
 
 @dataclass(slots=True, kw_only=True)
 class _Restriction:
-    """A member that is ejected, or on probation."""
+    """The state of a member that is ejected or on probation."""
 
     ejection: Ejection
     delay_s: float
     probation_at: float
     pool_calls_before: CallCounts
     earlier_sibling_calls: CallCounts
-    """The siblings' last full window of calls before `pool_calls_before`."""
+    """The siblings' call counts from their last full window of calls.
+
+    That window ended at `pool_calls_before`.
+    """
     probation_calls: CallCounts | None = None
-    """The member's calls during the probation; None: the probation has not begun."""
+    """The member's call counts during its probation, or None if the probation has not begun."""
 
 
 @dataclass(slots=True)
@@ -220,7 +252,10 @@ class EjectionTracker(Generic[K]):
         """Start without members; each one is added with its first call."""
         self.margin = ERROR_RATE_MARGIN
         self.shares: dict[K, float] = {}
-        """The members that get less than the share 1 of the others; 0: no calls. A change replaces the dictionary."""
+        """The share of each member that gets fewer calls than its siblings, from 0 (no calls) to below 1.
+
+        A change replaces the dictionary.
+        """
         self.suspects: frozenset[K] = frozenset()
         """The members whose last calls have failed."""
         self._members: dict[K, _MemberCallStats] = {}
@@ -236,7 +271,7 @@ class EjectionTracker(Generic[K]):
 
     @property
     def next_probation_at(self) -> float:
-        """When `advance` begins the next probation; infinity: no member is ejected."""
+        """The time at which the next probation begins, or infinity if no member is ejected."""
         return min(
             (each.probation_at for each in self._restrictions.values() if each.probation_calls is None),
             default=math.inf,
@@ -259,7 +294,7 @@ class EjectionTracker(Generic[K]):
                 continue
             self._pool_calls = self._pool_calls.add(calls)
             if calls.failed and key not in self._runs:
-                # A service that fails all the time has many runs, and so more of them are long by chance.
+                # A service that fails all the time has many failure windows, and so more of them are long by chance.
                 evidence = EVIDENCE_THRESHOLD + math.log1p(self._pool_recently_failed)
                 self._runs[key] = _FailureRun(
                     began_at=now, pool_calls_before=pool, successes_before=successes, evidence_threshold=evidence
@@ -279,7 +314,7 @@ class EjectionTracker(Generic[K]):
             self.advance(now)
 
     def advance(self, now: float) -> None:
-        """Check the open runs, and begin the probations that are due."""
+        """Eject the members that fail too many calls, and begin the probations that are due."""
         self._checked_at = now
         self._decay_recent_calls(now)
         for key in [key for key, run in self._runs.items() if run.own_calls.failed >= MIN_FAILURES_TO_EJECT]:
@@ -294,7 +329,10 @@ class EjectionTracker(Generic[K]):
                 self._set_share(key, self._find_probation_share(0))
 
     def forget_member(self, key: K) -> None:
-        """Drop a member. If only ejected ones are left, they get their shares back: they have no better sibling."""
+        """Stop tracking a member.
+
+        If only ejected members are left, they get their shares back, because they have no better sibling.
+        """
         self._members.pop(key, None)
         self._runs.pop(key, None)
         self._restrictions.pop(key, None)
@@ -304,7 +342,10 @@ class EjectionTracker(Generic[K]):
             self._restrictions, self.shares = {}, {}
 
     def describe_member(self, key: K, *, now: float | None = None) -> MemberErrors:
-        """Return what is known about a member, now or at the last call of its service. Another thread may call this."""
+        """Return a member's error statistics, as of `now` or of its service's last call.
+
+        Another thread may call this.
+        """
         member, restriction = self._members.get(key), self._restrictions.get(key)
         if member is None:
             return MemberErrors()

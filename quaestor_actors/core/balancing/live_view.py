@@ -1,4 +1,6 @@
-"""The balancer's view: every registered location with its health and load. Clients are answered from it alone.
+"""The balancer's in-memory view of every registered location, with its health and load.
+
+Clients are answered from this view alone.
 
 - `decide` takes an event and returns the next view and the effects to perform.
 - `discover` returns usable locations in random order, `discover_top` the best ones.
@@ -36,12 +38,12 @@ With a thousand locations, copying one shard and the tuple of shards costs a ten
 """
 
 _HAND_OUT_GROUP_COUNT = 32
-"""The number of time slices in a hand-out's lifetime. All hand-outs of one slice are kept as one group."""
+"""The number of time buckets in which the hand-outs of one lifetime are counted."""
 
 _NO_SHARES: Mapping[Location, float] = MappingProxyType({})
 
 _FULL_REPORT = LoadReport(request_capacity=1, current_requests=1)
-"""The substitute report for a location that has always been too busy to send one."""
+"""The load report that is assumed for a location that has always been too busy to send one."""
 
 
 class OfferStatus(StrEnum):
@@ -54,11 +56,14 @@ class OfferStatus(StrEnum):
 
 
 class HandOuts(NamedTuple):
-    """The latest hand-outs of a location, in groups: the time of the first one and their number, oldest first."""
+    """The recent hand-outs of a location, counted in time buckets.
+
+    Each bucket has the time of its first hand-out and their number. The oldest bucket comes first.
+    """
 
     groups: tuple[tuple[float, int], ...] = ()
     total: int = 0
-    """The number of hand-outs in all groups."""
+    """The number of hand-outs in all time buckets."""
 
     def with_added(self, times: int, *, lifetime_s: float, now: float) -> HandOuts:
         """Return the hand-outs with `times` new ones, and without those whose lifetime is over."""
@@ -98,17 +103,28 @@ class LiveEntry:
     load_failure: str | None = None
     """Why the last `ReportLoad` failed; None if it succeeded or has not been called yet."""
     candidate: Candidate | None = None
-    """The last load report and the hand-outs since; None unless the location serves and answers `ReportLoad`."""
+    """The input for ranking the location: its last load report and the hand-outs since then.
+
+    It is None unless the location serves and answers `ReportLoad`.
+    """
     busy_candidate: Candidate | None = None
-    """What rankings see of a location that is too busy to answer. It is used only if its service offers no other
-    location. None: the location is not busy."""
+    """The input for ranking a location that is too busy to answer, or None if it is not busy.
+
+    It is used only if its service offers no other location.
+    """
     reports_no_load: bool = False
-    """Whether the location serves but reports no load: `discover` can return it, but no ranking can rank it."""
+    """Whether the location serves but reports no load.
+
+    `discover` can return such a location, but it cannot be ranked.
+    """
     reported_at: float | None = None
     hand_outs: HandOuts = NO_HAND_OUTS
     """The hand-outs that the location's load report does not include yet."""
     hand_outs_at_last_poll: int = 0
-    """The number of hand-outs at the last `ReportLoad` call; its answer may include those requests."""
+    """The number of hand-outs that were pending when `ReportLoad` was last called.
+
+    The answer to that call may include their requests.
+    """
 
     @property
     def is_offered(self) -> bool:
@@ -117,7 +133,7 @@ class LiveEntry:
 
     @property
     def is_usable(self) -> bool:
-        """Whether clients may be sent to the location, if need be without a ranking."""
+        """Whether clients may be sent to the location, even if it reports no load and cannot be ranked."""
         return self.is_offered or self.reports_no_load
 
     @property
@@ -132,7 +148,7 @@ class LiveEntry:
 
     @property
     def reason(self) -> str:
-        """Why the location has its status, for users."""
+        """A readable explanation of why the location is offered, pending or withheld."""
         if self.health is None:
             return "waiting for the first health check"
         if self.health is not Health.SERVING:
@@ -150,7 +166,7 @@ class LiveEntry:
         return self.reported_at is not None and now >= self.reported_at + max_age_s
 
     def with_health(self, health: Health, detail: str) -> LiveEntry:
-        """Return the entry after a health check."""
+        """Return the entry updated with the result of a health check."""
         if health is Health.BUSY and self.health is Health.SERVING:
             # Its load report is more precise.
             return self
@@ -161,11 +177,14 @@ class LiveEntry:
         return LiveEntry(registration=self.registration, health=health, health_detail=detail, busy_candidate=busy)
 
     def with_load_requested(self) -> LiveEntry:
-        """Return the entry after `ReportLoad` was called."""
+        """Return the entry updated for a `ReportLoad` call that has just begun."""
         return replace(self, hand_outs_at_last_poll=self.candidate.handed_out if self.candidate else 0)
 
     def with_report(self, report: LoadReport, *, now: float) -> LiveEntry:
-        """Return the entry after a load report; with the same candidate object if the report has not changed."""
+        """Return the entry updated with a new load report.
+
+        If the report has not changed, the candidate object stays the same.
+        """
         if self.health is not Health.SERVING:
             return self
         candidate, on_their_way, asked = self.candidate, self.hand_outs, self.hand_outs_at_last_poll
@@ -192,14 +211,14 @@ class LiveEntry:
         )
 
     def _count_arrived_hand_outs(self, before: LoadReport, after: LoadReport) -> int:
-        """Return how many hand-outs, counted from the oldest, the later report includes."""
+        """Return how many of the oldest pending hand-outs are included in the newer load report."""
         if before.started_requests is not None and after.started_requests is not None:
             return max(after.started_requests - before.started_requests, 0)
-        # Any change may mean that they arrived, but the answer cannot include hand-outs after the question.
+        # Any change may mean that they arrived, but the answer cannot include hand-outs made after the call.
         return self.hand_outs_at_last_poll
 
     def build_order_change(self, now: float, *, hand_out_lifetime_s: float, report_max_age_s: float) -> OrderChange:
-        """Return the candidate that a ranking judges now, and until when it stays valid.
+        """Return the location's current ranking candidate, and the time until which it stays valid.
 
         Args:
             now: Seconds of the monotonic clock.
@@ -222,7 +241,10 @@ class LiveEntry:
         return OrderChange(location, replace(candidate, is_stale=True), valid_until)
 
     def with_load_failure(self, reason: str, *, is_busy: bool = False, is_refusal: bool = False) -> LiveEntry:
-        """Return the entry after `ReportLoad` failed, because the location is busy, refuses, or does not answer."""
+        """Return the entry updated with a failed `ReportLoad` call.
+
+        The location is busy, refuses the call, or does not answer.
+        """
         if self.health is not Health.SERVING:
             return self
         busy_candidate = self.candidate if self.is_offered else self.busy_candidate
@@ -294,7 +316,7 @@ class ServiceLocations:
     def with_entries(
         self, entries: Iterable[LiveEntry], *, reranked: Collection[Location], order_cache: OrderCache | None = None
     ) -> ServiceLocations:
-        """Return the same locations with new entries for some of them.
+        """Return a copy in which the entries of some locations are added or replaced.
 
         Args:
             entries: The new entries.
@@ -357,9 +379,12 @@ class LiveView:
     """All registered locations by (scope, service name). Treat the mapping as read-only."""
 
     hand_out_lifetime_s: float = 1.0
-    """The seconds after the last hand-out at which hand-outs stop counting: their clients would have come by then."""
+    """The seconds after a location's last hand-out at which its hand-outs stop counting as load.
+
+    Their clients would have arrived by then.
+    """
     load_report_max_age_s: float = 60.0
-    """The age in seconds at which a report stops counting: the load of the location is then unknown."""
+    """The age in seconds at which a load report is stale, and the location's load counts as unknown."""
     services: Mapping[tuple[str, str], ServiceLocations] = field(default_factory=dict)
 
     def iter_entries(self) -> Iterator[LiveEntry]:
@@ -368,7 +393,7 @@ class LiveView:
             yield from service.iter_entries()
 
     def find_entry(self, registration: Registration) -> LiveEntry | None:
-        """Return the entry of exactly this incarnation, or None if there is none."""
+        """Return the entry with exactly this location and incarnation, or None if there is none."""
         entry = self.services.get(get_service_key(registration.location), _NO_LOCATIONS).get(registration.location)
         return entry if entry is not None and entry.registration == registration else None
 
@@ -383,7 +408,10 @@ class LiveView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocationsChanged:
-    """The registry now holds exactly these locations. Of two incarnations of one location, the newer counts."""
+    """The event that gives the complete new list of registered locations.
+
+    Of two incarnations of one location, the newer counts.
+    """
 
     registrations: tuple[Registration, ...]
 
@@ -409,7 +437,10 @@ class HealthChanged:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LoadRequested:
-    """`ReportLoad` is being called. Its answer cannot include hand-outs from now on."""
+    """The event that a `ReportLoad` call to a location has begun.
+
+    Its answer cannot include later hand-outs.
+    """
 
     registration: Registration
 
@@ -489,7 +520,7 @@ Effect = (
 
 
 def decide(view: LiveView, event: Event, *, now: float) -> tuple[LiveView, tuple[Effect, ...]]:
-    """Return the view after the event, and the effects to perform in this order."""
+    """Apply an event to the view, and return the new view and the effects to perform in order."""
     if isinstance(event, LocationsChanged):
         return _replace_all_locations(view, event)
     if isinstance(event, LocationsUpdated):
@@ -527,7 +558,9 @@ def discover(
     max_count: int,
     shuffle: Callable[[list[Location]], None],
 ) -> tuple[Location, ...]:
-    """Return the usable locations of exactly this scope and service, in random order; busy ones if there are no others.
+    """Return the usable locations of a service in random order, or its busy ones if none is usable.
+
+    The scope and the service name must match exactly.
 
     Args:
         view: The current view.
@@ -544,14 +577,17 @@ def discover(
 
 
 def list_usable_entries(view: LiveView, *, scope: str, service_name: str) -> list[LiveEntry]:
-    """Return the locations to which clients may be sent, in no particular order; busy ones if there are no others."""
+    """Return the locations of a service to which clients may be sent, or its busy ones if there are none.
+
+    They are in no particular order.
+    """
     entries = list(view.services.get((scope, service_name), _NO_LOCATIONS).iter_entries())
     usable = [each for each in entries if each.is_usable]
     return usable or [each for each in entries if each.busy_candidate is not None]
 
 
 def is_last_usable(view: LiveView, registration: Registration) -> bool:
-    """Return whether clients are sent to this location, and its service has no other one for them."""
+    """Return whether this is the only location of its service to which clients are sent."""
     entry = view.find_entry(registration)
     if entry is None or not entry.is_usable:
         return False
@@ -585,7 +621,9 @@ def discover_top(
     shares: Mapping[Location, float] = _NO_SHARES,
     drawn_location: Location | None = None,
 ) -> tuple[tuple[Location, ...], LiveView]:
-    """Return the best offered locations of exactly this scope and service, and the view with these hand-outs.
+    """Return the best offered locations of a service, and the view with their hand-outs recorded.
+
+    The scope and the service name must match exactly.
 
     If the service offers no location, busy ones are returned instead.
 
@@ -626,7 +664,7 @@ def discover_top(
 
 
 def record_remote_hand_outs(view: LiveView, locations: Sequence[Location], *, now: float) -> LiveView:
-    """Return the view after another balancer process handed out these locations.
+    """Return the view updated with the hand-outs that another balancer process has made.
 
     Args:
         view: The current view.
@@ -649,7 +687,7 @@ def _list_busy_candidates(service: ServiceLocations) -> list[Candidate]:
 
 
 def _build_order_change(view: LiveView, service: ServiceLocations, location: Location, *, now: float) -> OrderChange:
-    """Return the candidate that a ranking judges now, and until when it stays valid."""
+    """Return a location's current ranking candidate, and the time until which it stays valid."""
     entry = service.get(location)
     if entry is None:
         return OrderChange(location, None)

@@ -15,22 +15,28 @@ class LoadReport:
     """
 
     timestamp_ticks: int = 0
-    """When the content of the report last changed: 100 ns since 0001-01-01 (.NET ticks); 0 means never."""
+    """The time at which the report's content last changed, in .NET ticks, or 0 for never.
+
+    A tick is 100 ns, counted from 0001-01-01.
+    """
     known_load_rate: float | None = None
-    """The worker's own figure, used instead of the statistics; None: the balancer computes one from them."""
+    """The load that the worker has computed itself, or None if the balancer must compute it.
+
+    If given, it is used instead of the other statistics.
+    """
     request_capacity: int
-    """The number of requests that the worker can serve at the same time; 0: it accepts none."""
+    """The number of requests that the worker can serve at the same time, or 0 if it accepts none."""
     current_requests: int
     server_utilization: float = 0.0
     """The CPU utilisation of the worker's machine, 0..1."""
     server_memory_usage_percent: float | None = None
-    """Memory usage of the machine in per cent, 0..100; None: unknown."""
+    """The memory usage of the worker's machine in per cent, or None if it is unknown."""
     started_requests: int | None = None
-    """The number of requests that the worker has begun since its start; None: it does not count them."""
+    """The number of requests that the worker has begun since its start, or None if it does not count."""
     reports_orca: bool = False
     """Whether the worker sends its load to gRPC's own clients with each response (ORCA)."""
     failed_requests: int | None = None
-    """The number of requests that have failed since the worker's start; None: it does not count them."""
+    """The number of requests that have failed since the worker's start, or None if it does not count."""
     answered_requests: int = 0
     """The number of requests that were answered without a failure."""
 
@@ -62,7 +68,7 @@ def parse_load_report(  # noqa: PLR0913 - the fields of the message
     failed_requests: int | None = None,
     answered_requests: int = 0,
 ) -> LoadReport:
-    """Return a worker's answer as a report, with every impossible number corrected.
+    """Build a load report from a worker's `ReportLoad` answer, correcting numbers that are out of range.
 
     On the wire, a negative or non-finite rate means "compute it", and a negative or non-finite memory usage "unknown".
     Negative counts become 0, so a worker with a negative capacity takes no requests. The utilisation is clamped to its

@@ -1,4 +1,4 @@
-"""When the balancer watches or polls the load of each serving location.
+"""Schedules the calls with which the balancer watches or polls the load of each serving location.
 
 The balancer first tries to watch each location (`WatchLoad`). A watched location reports its load by itself. The
 balancer asks it (`ReportLoad`) only after a long silence. It polls a location that cannot be watched: often while
@@ -23,27 +23,33 @@ DEMAND_WINDOW_S = 3.0
 
 BUSY_CALLS_PER_S = 500
 IDLE_CALLS_PER_S = 200
-"""The maximum calls per second to all locations together, while no client asks.
+"""The maximum load calls per second to all locations together, while no client asks for locations.
 
 With too many locations for these rates, the polling period grows. Urgent calls always have the higher limit.
 """
 
 MAX_CATCH_UP_S = 0.02
-"""How far back missed calls are made up for. Timers fire late, by a millisecond or more."""
+"""The maximum timer delay in seconds for which missed load calls are made up.
+
+Timers fire late, by a millisecond or more.
+"""
 
 BUSY_PERIOD_S = 0.1
 IDLE_PERIOD_S = 2.0
-"""The polling period of a location that cannot be watched, while no client asks."""
+"""The seconds between two load polls of an unwatchable location, while no client asks for locations."""
 
 BUSY_SILENCE_S = 1.0
-"""The seconds of silence after which a watched location is polled while clients ask, because it may hang."""
+"""The seconds without a load report after which a watched location is polled, while clients ask.
+
+Such a location may hang.
+"""
 
 IDLE_SILENCE_S = 2.0
-"""The seconds of silence after which a watched location is polled while no client asks."""
+"""The seconds without a load report after which a watched location is polled, while no client asks."""
 
 BUSY_SILENT_CALLS_PER_S = 10
 IDLE_SILENT_CALLS_PER_S = 5
-"""The maximum calls per second to silent watched locations, while no client asks.
+"""The maximum polls per second of watched locations that send no reports, while no client asks.
 
 Idle locations are silent, and polling a thousand of them every second would take a whole CPU. Their repeated reports
 (every 30 s, see `load_reporting.proto`) show that they are alive, too.
@@ -53,11 +59,16 @@ FIRST_REPORT_TIMEOUT_S = 1.0
 """The seconds after which a location is polled if it neither refuses the watch nor sends a report."""
 
 SUSPECT_CALLS_PER_S = 10
-"""Limit for calls to watched locations that stay silent although a client was sent to them. There are few: those that
-hang, and those whose client never came."""
+"""The maximum polls per second of watched locations that send no report after a hand-out.
+
+There are few such locations: those that hang, and those whose client never came.
+"""
 
 HUNG_RETRY_DELAY_S = 0.02
-"""The delay before a hung location is polled again. It is short, so that one that recovers is back at once."""
+"""The seconds before a hung location is polled again.
+
+The delay is short, so that a location that recovers is offered again at once.
+"""
 
 RETRY_DELAYS_S = (0.1, 1.0, 5.0)
 """The delays before the first, the second and every further new attempt to watch a location."""
@@ -69,16 +80,19 @@ Key = TypeVar("Key", bound=Hashable)
 
 
 class WatchEndReason(StrEnum):
-    """Why a watch ended."""
+    """The reason why a `WatchLoad` stream has ended."""
 
     UNKNOWN = "unknown"
-    """The server does not implement `WatchLoad`, like the workers of the original."""
+    """The server does not implement `WatchLoad`.
+
+    The workers of the original do not, for example.
+    """
     CROWDED = "crowded"
     """The server has too many watchers."""
     UNMONITORED = "unmonitored"
     """The server does not report the load of this service."""
     BROKEN = "broken"
-    """Any other reason."""
+    """The watch ended for a reason that none of the other values covers."""
 
 
 class LoadPollResult(StrEnum):
@@ -88,7 +102,7 @@ class LoadPollResult(StrEnum):
     REFUSAL = "refusal"
     """The server does not report its load."""
     TIMEOUT = "timeout"
-    """No answer in time."""
+    """The location did not answer in time."""
     UNREACHABLE = "unreachable"
     """There is no connection, or no server at its other end."""
 
@@ -101,14 +115,14 @@ _RESULTS_WITHOUT_LOAD = frozenset({LoadPollResult.REFUSAL, LoadPollResult.UNREAC
 
 @dataclass(frozen=True, slots=True)
 class WatchLoad(Generic[Key]):
-    """Call `WatchLoad`."""
+    """The effect that starts a `WatchLoad` stream to a location."""
 
     key: Key
 
 
 @dataclass(frozen=True, slots=True)
 class PollLoad(Generic[Key]):
-    """Call `ReportLoad`."""
+    """The effect that polls a location's load with `ReportLoad`."""
 
     key: Key
 
@@ -127,7 +141,10 @@ class MarkLoadUnknown(Generic[Key]):
 
 @dataclass(frozen=True, slots=True)
 class WakeUp:
-    """Call `wake` at this time. This replaces any earlier `WakeUp`."""
+    """The effect that sets the timer at which the owner calls `LoadSchedule.wake`.
+
+    It replaces any earlier `WakeUp`.
+    """
 
     at: float
 
@@ -136,7 +153,7 @@ Effect = WatchLoad[Key] | PollLoad[Key] | MarkLoadUnknown[Key] | WakeUp
 
 
 class _CallQueue(Generic[Key]):
-    """Locations that wait for a call, with the times at which they joined; the first one has waited longest."""
+    """A rate-limited FIFO queue of locations that wait for a `WatchLoad` or `ReportLoad` call."""
 
     __slots__ = ("busy_gap_s", "busy_s", "called_at", "enqueued_at", "idle_gap_s", "idle_s", "is_for_watching")
 
@@ -149,7 +166,7 @@ class _CallQueue(Generic[Key]):
         idle_calls_per_s: float = math.inf,
         is_for_watching: bool = False,
     ) -> None:
-        """Start empty.
+        """Create an empty queue with its waiting times and rate limits.
 
         Args:
             busy_s: How long a location waits.
@@ -175,18 +192,21 @@ class _LoadWatchState(StrEnum):
     """`WatchLoad` was called, and the location has not answered yet."""
     WATCHED = "watched"
     UNMONITORED = "unmonitored"
-    """The location is neither watched nor asked: its server does not report its load."""
+    """The location is neither watched nor polled, because its server does not report its load."""
 
 
 @dataclass(slots=True)
 class _ScheduledLocation(Generic[Key]):
-    """One location. It waits in at most one queue for `ReportLoad` and in one for `WatchLoad`."""
+    """The state of watching and polling one location's load.
+
+    The location waits in at most one queue for `ReportLoad` and in one for `WatchLoad`.
+    """
 
     state: _LoadWatchState = _LoadWatchState.UNWATCHED
     poll_queue: _CallQueue[Key] | None = None
     watch_queue: _CallQueue[Key] | None = None
     poll_started_at: float | None = None
-    """When the open `ReportLoad` call began; None if there is none."""
+    """The time at which the pending `ReportLoad` call began, or None if there is none."""
     last_report_at: float = 0.0
     """When the watch last delivered a report."""
     watched_at: float = 0.0
@@ -195,14 +215,16 @@ class _ScheduledLocation(Generic[Key]):
 
 
 class LoadSchedule(Generic[Key]):
-    """Decides which calls to make. The owner performs the effects in their order and reports the results.
+    """The scheduler of the `WatchLoad` and `ReportLoad` calls to all serving locations.
+
+    The owner performs the effects in their order and reports the results.
 
     Times are seconds of the caller's monotonic clock. Results for a location that was not started, or was stopped, have
     no effect. The state changes in place, because copying a thousand locations at each event would cost too much.
     """
 
     def __init__(self) -> None:
-        """Start without locations and without demand."""
+        """Create an empty schedule, with no locations and no recent client requests."""
         self._locations: dict[Key, _ScheduledLocation[Key]] = {}
         self._new_queue = _CallQueue[Key](0.0, is_for_watching=True)
         self._opening_queue = _CallQueue[Key](FIRST_REPORT_TIMEOUT_S)
@@ -259,12 +281,15 @@ class LoadSchedule(Generic[Key]):
         return [] if was_busy else self._schedule_due_calls(now)
 
     def wake(self, *, now: float) -> list[Effect[Key]]:
-        """Return the calls that are due, when the time of the last `WakeUp` has come."""
+        """Handle the timer of the last `WakeUp`, and return the load calls that are due."""
         planned, self._wake_at = self._wake_at, None
         return self._schedule_due_calls(now, late_s=0.0 if planned is None else min(now - planned, MAX_CATCH_UP_S))
 
     def on_load_reported(self, key: Key, *, now: float) -> None:
-        """Record a load report of a watched location. No call becomes due earlier, so there are no effects."""
+        """Record that a watched location has sent a load report.
+
+        No call becomes due earlier, so there are no effects.
+        """
         location = self._locations.get(key)
         if location is None:
             return
@@ -330,7 +355,10 @@ class LoadSchedule(Generic[Key]):
 
     @staticmethod
     def _has_reported_since(location: _ScheduledLocation[Key], poll_started_at: float) -> bool:
-        """Whether a location that did not answer is alive nevertheless: its requests may delay the answer."""
+        """Return whether a location's watch has delivered a load report since a poll began.
+
+        If so, the location is alive, and its requests may only delay the answer to the poll.
+        """
         return location.state is _LoadWatchState.WATCHED and location.last_report_at >= poll_started_at
 
     def _choose_next_queue(self, location: _ScheduledLocation[Key], *, is_silent: bool) -> _CallQueue[Key] | None:
@@ -372,7 +400,7 @@ class LoadSchedule(Generic[Key]):
         queue.enqueued_at[key] = now
 
     def _schedule_due_calls(self, now: float, *, late_s: float = 0.0) -> list[Effect[Key]]:
-        """Return the calls that are due and within the limits, and the time of the next one.
+        """Return the load calls that are due and within the rate limits, and a wake-up for the next one.
 
         Args:
             now: The time.

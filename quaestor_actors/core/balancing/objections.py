@@ -1,7 +1,7 @@
-"""A balancer's answers to a supervisor: to an `OfferQuestion`, and how the calls of locations have ended.
+"""Answers a supervisor's queries: whether a new location is offered, and how many calls have failed.
 
-It compares the new location with those that it replaces. So a server that no balancer ever offers, such as a database
-without DNS, or a server on the `localhost` of another host, delays nothing.
+The balancer compares the new location with those that it replaces. So a server that no balancer ever offers, such as a
+database without DNS, or a server on the `localhost` of another host, delays nothing.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ IsPublished = Callable[[Registration], bool]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProtocolViews:
-    """What a balancer's xDS and DNS servers publish of its view."""
+    """The information on which locations a balancer's xDS and DNS servers publish."""
 
     is_in_xds: IsPublished | None = None
-    """Tests whether xDS clients get a location. None: there is no xDS."""
+    """The predicate for whether xDS clients get a location, or None if xDS is off."""
     has_dns_address: IsPublished | None = None
-    """Tests whether the IP address of a location is known. None: there is no DNS."""
+    """The predicate for whether DNS knows the IP address of a location, or None if DNS is off."""
     non_grpc_servers: Container[Registration] = ()
     """The serving servers that use a protocol other than gRPC."""
 
@@ -59,7 +59,7 @@ def count_calls(view: LiveView, places: Sequence[ServiceAddress], traffic: Traff
 
 
 def find_objection(view: LiveView, question: OfferQuestion, protocols: ProtocolViews) -> str:
-    """Return what clients would lose if the replaced locations left now; empty: nothing."""
+    """Return why a new location cannot yet replace the old ones for clients, or "" if it can."""
     service = view.services.get(("", question.service))
     entries = {} if service is None else {each.registration.location.address: each for each in service.iter_entries()}
     usable = list_usable_entries(view, scope="", service_name=question.service)

@@ -9,10 +9,13 @@ from typing import NamedTuple
 from quaestor_actors.core.location import Location
 
 SMOOTHING_FACTOR = 0.3
-"""How much the newest report counts in a weight. Weights that followed each report would swing."""
+"""The factor with which the newest load report enters the moving average of a server's load.
+
+Weights that followed each report would swing.
+"""
 
 WEIGHT_BASE = 1.5
-"""The base of which all weights are powers, so that equal servers have equal weights."""
+"""The base to whose powers server weights are rounded, so that similar servers get equal weights."""
 
 MIN_HEADROOM = 0.1
 """The weight of a full server, relative to that of an idle one."""
@@ -22,7 +25,7 @@ _MAX_REPORTED_VALUE = 1e9
 
 
 class OrcaLoad(NamedTuple):
-    """The last report of a server, and the means of the recent ones."""
+    """A server's last reported utilisation, and the moving averages of its ORCA load reports."""
 
     utilization: float
     """The utilisation in the last report: 0 is idle, 1 is full."""
@@ -30,7 +33,7 @@ class OrcaLoad(NamedTuple):
     mean_calls_per_s: float
 
     def with_newer_report(self, newest: OrcaLoad) -> OrcaLoad:
-        """Return the load after another report."""
+        """Return the load with a newer report merged into the moving averages."""
         return OrcaLoad(
             newest.utilization,
             self.mean_utilization + SMOOTHING_FACTOR * (newest.mean_utilization - self.mean_utilization),
@@ -39,7 +42,10 @@ class OrcaLoad(NamedTuple):
 
 
 def parse_orca_load(*, application_utilization: float, cpu_utilization: float, calls_per_s: float) -> OrcaLoad:
-    """Return a report with 0 for every impossible number. As in gRPC, the application's own measure comes first."""
+    """Build a load from the numbers of an ORCA report, replacing invalid numbers with 0.
+
+    As in gRPC, the application's own utilisation takes precedence over that of the CPU.
+    """
     application, cpu, calls = (
         min(number, _MAX_REPORTED_VALUE) if number > 0 else 0.0
         for number in (application_utilization, cpu_utilization, calls_per_s)
@@ -48,7 +54,10 @@ def parse_orca_load(*, application_utilization: float, cpu_utilization: float, c
 
 
 def compute_weights(loads: Mapping[Location, OrcaLoad]) -> dict[Location, float]:
-    """Return each server's weight: its possible calls per second if all report their rates, else its headroom."""
+    """Return each server's load balancing weight, computed from its ORCA load.
+
+    It follows the server's possible calls per second if all servers report their rates, else its headroom.
+    """
     if all(load.mean_calls_per_s >= 1 and load.mean_utilization >= 1 / _MAX_REPORTED_VALUE for load in loads.values()):
         weights = {each: load.mean_calls_per_s / load.mean_utilization for each, load in loads.items()}
     else:

@@ -1,4 +1,4 @@
-"""Rankings: which location is the best one now, for `DiscoverTopServices`.
+"""The rankings that choose the best location of a service for `DiscoverTopServices`.
 
 There are two kinds. A `Ranking` gets all candidates and sorts them, at each request. A `KeyedRanking` gives each
 candidate a key, and an `IncrementalOrder` keeps the candidates sorted from one request to the next. So a request takes
@@ -37,18 +37,20 @@ class Candidate:
     is_stale: bool = False
     """Whether the report is too old, so that the location's load is unknown. Its capacity still counts."""
     handed_out: int = 0
-    """The number of hand-outs since the report, which does not include those requests yet."""
+    """The number of hand-outs since the last load report, which does not include their requests yet."""
     last_handed_out_at: float | None = None
     """When the location was last handed out, in seconds of the caller's monotonic clock; None means never."""
 
     @property
     def requests(self) -> int:
-        """The requests that the location is known to have, and those on their way to it."""
+        """The number of requests that the location has reported, plus those on their way to it."""
         return self.handed_out + (0 if self.is_stale else self.report.current_requests)
 
     @property
     def load(self) -> float:
-        """The load of this location: 0 is idle, 1 is full, more is a queue. The capacity must not be 0.
+        """The load of this location, where 0 is idle, 1 is full, and more means that requests queue up.
+
+        The capacity must not be 0.
 
         It is the worker's own rate if the worker reports one, else requests per capacity. Each hand-out since the
         report counts as one more request. Rates and computed loads have the same scale, so locations with and without
@@ -62,7 +64,10 @@ class Candidate:
         return report.known_load_rate + self.handed_out / report.request_capacity
 
     def handed_out_to(self, count: int, *, now: float) -> Candidate:
-        """Return the candidate with this many hand-outs, the last of them now; `is_stale` is reset."""
+        """Return a copy whose hand-out count is `count`, with the last hand-out at `now`.
+
+        `is_stale` is reset.
+        """
         return Candidate(location=self.location, report=self.report, handed_out=count, last_handed_out_at=now)
 
     def was_used_within(self, timeout_s: float, *, now: float) -> bool:
@@ -88,18 +93,24 @@ class Ranking(Protocol):
 
 
 class HostLoad:
-    """The load of one host. It adds up integers, so subtracting a candidate leaves no rounding error."""
+    """The summed requests and capacity of the candidates on one host.
+
+    It adds up integers, so subtracting a candidate leaves no rounding error.
+    """
 
     __slots__ = ("capacity", "requests")
 
     def __init__(self) -> None:
-        """Start without candidates."""
+        """Create the load of a host with no requests and no capacity."""
         self.requests = 0
         self.capacity = 0
 
     @property
     def load(self) -> float:
-        """Requests per capacity of the counted candidates whose report is not stale; 0 if there are none."""
+        """The host's requests divided by its capacity, or 0 if no candidate has a fresh load report.
+
+        Candidates with a stale report do not count.
+        """
         return self.requests / self.capacity if self.capacity else 0.0
 
     def count(self, candidate: Candidate, times: int = 1) -> None:
@@ -130,7 +141,7 @@ class KeyedRanking(ABC):
         """
 
     def key_changes_at(self, candidate: Candidate, *, now: float) -> float:  # noqa: ARG002 - subclasses use them
-        """Return when the key of an unchanged candidate changes: a time later than `now`, or infinity."""
+        """Return the time after `now` at which a candidate's sort key changes by itself, or infinity."""
         return math.inf
 
     def rank(self, candidates: Sequence[Candidate], *, now: float) -> Sequence[Candidate]:
@@ -150,7 +161,7 @@ class KeyedRanking(ABC):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeastLoaded(KeyedRanking):
-    """The default: the least loaded location first; of equal ones, the least recently used.
+    """The default ranking, which prefers the least loaded location, then the least recently used.
 
     The rules, in this order:
       1. locations with free capacity, then those whose report is stale, then full ones;
@@ -166,10 +177,16 @@ class LeastLoaded(KeyedRanking):
 
     recently_used_timeout_s: float = 5.0
     seed: int = 0
-    """The seed for rule 5: equal seeds give equal numbers; 0 turns the rule off."""
+    """The seed of the pseudo-random tie-breaker between equally loaded locations, or 0 to turn it off.
+
+    Equal seeds give equal numbers.
+    """
 
     def key(self, candidate: Candidate, *, host_load: float, now: float) -> Key:
-        """Return the key of the rules above; see `KeyedRanking.key`."""
+        """Return the candidate's sort key, which orders by free capacity, load and last use.
+
+        The class lists the rules; see also `KeyedRanking.key`.
+        """
         location, load = candidate.location, candidate.load
         capacity_tier = 1 if candidate.is_stale else 0 if load < 1.0 else 2
         is_recent = candidate.was_used_within(self.recently_used_timeout_s, now=now)
@@ -198,7 +215,9 @@ _OriginalSortKey = tuple[bool, bool, float, float, str, int, Location]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OriginalRanking:
-    """Ranks like quaestor-mini-cluster 1.0.1, wherever its comparison is a total order.
+    """The ranking of the original C# program, quaestor-mini-cluster 1.0.1.
+
+    It gives the same result wherever the original's comparison is a total order.
 
     The rules, in this order:
       1. locations that were not handed out within `recently_used_timeout_s`, then those that were;
@@ -253,22 +272,22 @@ def _compute_host_utilisations(known: Sequence[Candidate]) -> dict[str, float]:
 
 
 class OrderChange(NamedTuple):
-    """The new state of one location in an `IncrementalOrder`."""
+    """The new ranking candidate of one location, to be applied to an `IncrementalOrder`."""
 
     location: Location
     candidate: Candidate | None
-    """The location's new candidate; None: it is not a candidate any more."""
+    """The location's new candidate, or None if the location leaves the ranking."""
     valid_until: float = math.inf
-    """When the candidate changes by its age alone, and needs an update."""
+    """The time at which the candidate expires and must be computed again."""
 
 
 @dataclass(slots=True)
 class _OrderEntry:
     candidate: Candidate
     key: Key
-    """The key for a host load of 0: enough to compare candidates of the same host."""
+    """The candidate's sort key for a host load of 0, which is enough to compare within one host."""
     item_due_at: float
-    """When this entry's item in the heap is due, or infinity if it has none.
+    """The time of this entry's item in the heap of due updates, or infinity if it has none.
 
     Most changes only postpone the time. Then the old item stays in the heap and is due too early.
     """
@@ -283,7 +302,10 @@ class _HostCandidates(HostLoad):
         super().__init__()
         self.sorted_candidates: list[tuple[Key, Location]] = []
         self.head: tuple[Key, Location, str] | None = None
-        """The host's best candidate with its full key, as in `IncrementalOrder._heads`; None if it is not there."""
+        """The host's best candidate with its full sort key, or None if the host is not ranked yet.
+
+        It is the host's item in `IncrementalOrder._heads`.
+        """
 
 
 class IncrementalOrder:
@@ -300,17 +322,23 @@ class IncrementalOrder:
         """Start without candidates."""
         self.ranking = ranking
         self.version = 0
-        """How often `OrderCache` has started to update the order."""
+        """The number of updates that `OrderCache` has begun on this ranking."""
         self._entries: dict[Location, _OrderEntry] = {}
         self._hosts: dict[str, _HostCandidates] = {}
         self._heads: list[tuple[Key, Location, str]] = []
         self._due_heap: list[tuple[float, int, Location]] = []
-        """A heap of the times at which locations need an update. Items whose entry is gone or has another time are
-        ignored. The number in the middle is unique, so that the heap never compares locations, which is slow."""
+        """A heap of the times at which locations must be ranked again.
+
+        Items whose entry is gone or has another time are ignored. The number in the middle is unique, so that the heap
+        never compares locations, which is slow.
+        """
         self._due_sequence = 0
 
     def pop_due_locations(self, *, now: float) -> list[Location]:
-        """Return the locations that need an update now. Each is returned once, until `update` gets it."""
+        """Remove and return the locations whose ranking must be updated now.
+
+        Each is returned once, until `update` gets it.
+        """
         found: list[Location] = []
         while self._due_heap and self._due_heap[0][0] <= now:
             at, _, location = heappop(self._due_heap)
@@ -321,7 +349,10 @@ class IncrementalOrder:
         return found
 
     def list_best(self, count: int, *, now: float) -> list[Candidate]:
-        """Return the best candidates, best first; 0 means all. All due locations must have been updated."""
+        """Return the best `count` candidates, best first, or all candidates if `count` is 0.
+
+        All due locations must have been updated.
+        """
         if count == 1:
             return [self._entries[location].candidate for _, location, _ in self._heads[:1]]
         # A sorted list is a heap. The next candidate of a host replaces the one that was taken.
@@ -339,7 +370,7 @@ class IncrementalOrder:
         return found
 
     def update(self, changes: Iterable[OrderChange], *, now: float) -> None:
-        """Apply the changes of some locations, at most one for each."""
+        """Update the ranking with the new candidates of some locations, at most one for each."""
         touched: dict[str, _HostCandidates] = {}
         for change in changes:
             name = change.location.host_name.casefold()
@@ -384,7 +415,7 @@ class IncrementalOrder:
 
 @dataclass(frozen=True, slots=True)
 class OrderCache:
-    """Connects an immutable view to an `IncrementalOrder`, which it shares with the views before and after it.
+    """An immutable reference to a mutable `IncrementalOrder`, which successive views share.
 
     A view can continue only with the order's current version. With any other version, or after a ranking has raised
     half-way, it makes a new order. So the answers of a view depend on the view alone.
@@ -393,8 +424,11 @@ class OrderCache:
     order: IncrementalOrder | None = None
     version: int = 0
     outdated_locations: frozenset[Location] = frozenset()
-    """The locations that have changed since that version, for `refresh_order`. So a change costs no ranking, and
-    a ranking that raises fails one request and not the view."""
+    """The locations that have changed since the cached ranking was last updated.
+
+    `refresh_order` ranks them later. So a change costs no ranking, and a ranking that raises fails one request and not
+    the view.
+    """
 
     def with_outdated(self, locations: Collection[Location]) -> OrderCache:
         """Return the cache with these locations marked as changed."""

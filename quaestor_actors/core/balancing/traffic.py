@@ -1,4 +1,4 @@
-"""What the balancer knows of the calls of each service, and which members get less than their share because of it.
+"""Tracks the calls to each service, and reduces the share of members that fail or have just started.
 
 A server that counts its own calls reports them with its load. Clients report theirs, too: the SDK's channels, and the
 load reports of xDS. They are the only figures for other servers. They also add the failures that no method sees, such
@@ -30,19 +30,25 @@ from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.spec import ServiceSpec
 
 DEFAULT_CAPACITY = 4
-"""The number of calls with which a member is full, if neither it nor its service names another."""
+"""The default number of concurrent calls at which a member is full.
+
+It applies if neither the member nor its service names a capacity.
+"""
 
 SLOW_START_STEPS = 10
-"""The number of steps in which a new member's share grows. Each is an update for all clients."""
+"""The number of steps in which a new member's share grows.
+
+Each step causes an update for all clients.
+"""
 
 CLIENT_REPORT_TTL_S = 3.0
 """The seconds after a client's last report during which its running calls still count."""
 
 FAILURE_MATCH_WINDOW_S = 5.0
-"""The seconds within which a server and its client report the same failure."""
+"""The seconds within which a server's and a client's failure report count as the same failure."""
 
 DEPARTED_RETENTION_S = 600.0
-"""The seconds for which the calls of members that have left are kept."""
+"""The seconds for which the call counts of removed members are kept."""
 
 ServiceKey = tuple[str, str]
 """A scope and a service name."""
@@ -60,7 +66,7 @@ class LocationEjected:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocationRestored:
-    """The location was ejected, and has its full share again."""
+    """The event that a previously ejected location has its full share of the calls again."""
 
     registration: Registration
 
@@ -84,7 +90,7 @@ class ClientReport(NamedTuple):
     """The calls that have ended since the client's previous report, by location."""
     running_calls: Mapping[Location, int]
     has_caller_errors: bool = False
-    """Whether the client counts every status but OK as a failure."""
+    """Whether the client counts every status but OK as a failure, even those that the caller caused."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -92,17 +98,20 @@ class _MemberTraffic:
     registration: Registration
     is_usable: bool
     slow_start_at: float | None
-    """When the member's slow start began; None: it has none, or that is over."""
+    """The time at which the member's slow start began, or None if it is not in a slow start."""
     report: LoadReport | None = None
     own_counts: CallCounts | None = None
-    """The member's own call counts; None: it has reported none."""
+    """The call counts that the member has reported itself, or None if it has reported none."""
     orca_load: OrcaLoad | None = None
     unmatched_failures: int = 0
-    """The number of failures that the member has reported and its clients have not; negative: the reverse."""
+    """The number of failures that the member has reported, minus the number that its clients have."""
     unmatched_at: float = -math.inf
 
     def match_failures(self, failed: int, *, is_own: bool, now: float) -> int:
-        """Record failures from the member or a client, and return how many the other side has not reported."""
+        """Record failures reported by the member or by a client, and return how many of them are new.
+
+        A failure is not new if the other of the two has already reported it.
+        """
         if not failed:
             return 0
         sign = 1 if is_own else -1
@@ -120,20 +129,25 @@ class _ServiceTraffic:
     ejections: EjectionTracker[Location] = field(default_factory=EjectionTracker)
     shares: Mapping[Location, float] = field(default_factory=dict)
     fixed_shares: Mapping[Location, float] = field(default_factory=dict)
-    """The entries of `shares`, plus an even share for each member whose last calls have failed."""
+    """The shares of the members that are not ranked by their load.
+
+    They are the entries of `shares`, plus an even share for each member whose last calls have failed.
+    """
     slow_start_locations: set[Location] = field(default_factory=set)
     ejected_locations: set[Location] = field(default_factory=set)
-    """The locations whose ejection was announced."""
+    """The ejected locations for which `LocationEjected` was already emitted."""
     client_reports: dict[str, tuple[float, Mapping[Location, int]]] = field(default_factory=dict)
     """The time and the running calls of each client's last report, the oldest first."""
     running_calls: Counter[Location] = field(default_factory=Counter)
     """The running calls of all clients together, by location."""
     orca_weights: Mapping[Location, float] | None = None
-    """The weight of each member by its ORCA reports; None: they have to be computed."""
+    """The cached weight of each member by its ORCA reports, or None if they must be computed again."""
 
 
 class TrafficTracker:
-    """The calls of all services. Times are seconds of a monotonic clock.
+    """The call statistics and shares of the members of all services.
+
+    Times are seconds of a monotonic clock.
 
     Another thread may call the methods that change nothing, except `find_orca_weight`.
     """
@@ -143,12 +157,12 @@ class TrafficTracker:
         self._find_spec = find_spec
         self._services: dict[ServiceKey, _ServiceTraffic] = {}
         self._services_needing_ticks: set[ServiceKey] = set()
-        """The services in which time alone changes something."""
+        """The services whose state changes with time, and so must be updated periodically."""
         self._departed_calls: dict[ServiceKey, tuple[float, CallCounts]] = {}
 
     @property
     def needs_ticks(self) -> bool:
-        """Whether `advance` has to be called regularly."""
+        """Whether any service's state changes with time, so that `advance` must be called periodically."""
         return bool(self._services_needing_ticks)
 
     def track_member(self, registration: Registration, *, is_usable: bool, is_new: bool, now: float) -> list[Effect]:
@@ -180,7 +194,10 @@ class TrafficTracker:
         return self._update_shares(key, service, now)
 
     def forget_member(self, registration: Registration, *, now: float) -> list[Effect]:
-        """Drop a member that no longer serves: the next process at its address begins anew."""
+        """Stop tracking a member that no longer serves.
+
+        The next process at its address starts without a history.
+        """
         location = registration.location
         key = get_service_key(location)
         service = self._services.get(key)
@@ -198,7 +215,7 @@ class TrafficTracker:
         return []
 
     def record_load_report(self, location: Location, report: LoadReport, *, now: float) -> list[Effect]:
-        """Record a member's own report, with the calls that have ended since the previous one."""
+        """Record a member's load report, and count the calls that have ended since its previous report."""
         key = get_service_key(location)
         service, member = self._find_member(location)
         if service is None or member is None:
@@ -216,7 +233,10 @@ class TrafficTracker:
         return self._record_calls(key, service, [(location, calls.subtract(CallCounts(known, known)))], now)
 
     def record_load_refusal(self, location: Location) -> None:
-        """Record that a member does not report its load, although an earlier process on its port may have."""
+        """Clear the stored load report of a member that refuses to report its load.
+
+        An earlier process on its port may have sent the report.
+        """
         _, member = self._find_member(location)
         if member is not None:
             member.report = member.own_counts = None
@@ -244,7 +264,10 @@ class TrafficTracker:
         return self._record_calls(report.service, service, results, now)
 
     def record_orca_load(self, location: Location, load: OrcaLoad | None) -> None:
-        """Record the ORCA report of a member without load reports; None: it sends no more."""
+        """Record a member's ORCA load report, or clear it if `load` is None.
+
+        This is for members that send no load reports of their own.
+        """
         service, member = self._find_member(location)
         if service is not None and member is not None:
             member.orca_load = (
@@ -253,7 +276,7 @@ class TrafficTracker:
             service.orca_weights = None
 
     def advance(self, now: float) -> list[Effect]:
-        """Begin the probations and the steps of slow starts that are due, and forget silent clients."""
+        """Begin the due probations and slow start steps, and drop the expired reports of clients."""
         effects: list[Effect] = []
         for key in list(self._services_needing_ticks):
             service = self._services[key]
@@ -266,34 +289,46 @@ class TrafficTracker:
         return effects
 
     def find_shares(self, service: ServiceKey) -> Mapping[Location, float]:
-        """Return the members that get less than the share 1; 0: no calls. At least one usable member has 1."""
+        """Return the share of each member of a service that gets fewer calls than its siblings.
+
+        A share of 0 means no calls. At least one usable member has the full share of 1.
+        """
         found = self._services.get(service)
         return _NO_SHARES if found is None else found.shares
 
     def draw_fixed_share_member(
         self, service: ServiceKey, chance: Callable[[], float]
     ) -> tuple[Mapping[Location, float], Location | None]:
-        """Return the members whose share does not depend on their load, and which of them gets the next call."""
+        """Return the members with load-independent shares, and randomly pick the one for the next call.
+
+        The pick is None if the call goes to one of the other members.
+        """
         found = self._services.get(service)
         if found is None or not (shares := found.fixed_shares):
             return _NO_SHARES, None
         return shares, draw_member(shares, others=max(0, len(found.members) - len(shares)), chance=chance())
 
     def describe_errors(self, location: Location, *, now: float | None = None) -> MemberErrors:
-        """Return the errors of a member. If `now` is given, calls from long ago give no error rate."""
+        """Return the error statistics of a member.
+
+        If `now` is given, calls from long ago give no error rate.
+        """
         service, _ = self._find_member(location)
         return MemberErrors() if service is None else service.ejections.describe_member(location, now=now)
 
     def describe_departed(self, service: ServiceKey) -> CallCounts:
-        """Return the calls of the members that have left lately, at their last error rates."""
+        """Return the call counts of a service's recently removed members, at their last error rates."""
         return self._departed_calls.get(service, (0.0, CallCounts()))[1]
 
     def has_affinity(self, service: ServiceKey) -> bool:
-        """Return whether the members of a service get different kinds of calls."""
+        """Return whether a service has an affinity key, so that its members get different kinds of calls."""
         return self._find_spec(service).affinity_key is not None
 
     def counts_failures(self, location: Location) -> bool:
-        """Return whether a member reports its own calls. Balancers then differ only by what their clients add."""
+        """Return whether a member reports its own counts of answered and failed calls.
+
+        If so, the counts of the balancers differ only by what their clients add.
+        """
         _, member = self._find_member(location)
         return member is not None and member.own_counts is not None
 
@@ -314,14 +349,17 @@ class TrafficTracker:
         )
 
     def is_full(self, location: Location) -> bool:
-        """Return whether further calls would have to wait at a member."""
+        """Return whether a member is at its request capacity, so that further calls would have to wait."""
         load = self.estimate_load(location)
         if load.known_load_rate is not None:
             return load.known_load_rate >= 1
         return load.current_requests >= load.request_capacity
 
     def find_orca_weight(self, location: Location) -> float | None:
-        """Return the weight of a member by its ORCA reports, about 1 for an average one; None: it sends none."""
+        """Return a member's weight by its ORCA reports, or None if it sends none.
+
+        An average member has a weight of about 1.
+        """
         service, _ = self._find_member(location)
         if service is None:
             return None
@@ -381,7 +419,10 @@ class TrafficTracker:
 
 
 def _compute_shares(service: _ServiceTraffic, now: float) -> dict[Location, float]:
-    """Return the shares below 1, compared with the largest share of a usable member."""
+    """Return the share of each member that gets fewer calls because of ejection or slow start.
+
+    The shares are relative to the largest share of a usable member.
+    """
     shares = dict(service.ejections.shares)
     step_s = service.spec.slow_start_s / SLOW_START_STEPS
     for location in list(service.slow_start_locations):

@@ -1,4 +1,4 @@
-"""Weights of members for clients that choose by themselves, from the loads that the balancer receives.
+"""Computes member weights from load reports, for clients that balance their calls by themselves.
 
 A member's weight is its request capacity times its speed: the requests that it ends while one of its slots is busy.
 So it does not depend on how many calls the member gets. Weights that followed the current load would swing with the
@@ -18,18 +18,27 @@ from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.location import Location
 
 WEIGHT_BASE = 1.25
-"""The base of the powers by which a weight differs from the capacity."""
+"""The factor between two adjacent weight steps.
+
+A member's weight is its capacity times a power of this factor.
+"""
 
 TOLERATED_STEPS = 0.5
 TOLERATED_STANDARD_ERRORS = 3.0
-"""The standard errors by which a speed must be off, beyond `TOLERATED_STEPS`, to change the weight."""
+"""The number of standard errors of a member's measured speed that count as noise.
+
+The weight changes only if the speed is off by more than this plus `TOLERATED_STEPS`.
+"""
 
 MIN_REQUESTS_FOR_SPEED = 20
 """The minimum number of ended requests from which a speed is estimated."""
 
 HALF_LIFE_REQUESTS = 1_000
 HALF_LIFE_S = 30.0
-"""The seconds after which earlier counts are halved. `HALF_LIFE_REQUESTS` requests halve them, too."""
+"""The seconds after which the counts from which a member's speed is computed are halved.
+
+`HALF_LIFE_REQUESTS` requests halve them, too.
+"""
 
 WAITING_REQUEST_WEIGHT = 0.1
 """How much a waiting request counts, relative to a running one.
@@ -45,7 +54,7 @@ class _MemberSpeed:
     capacity: int
     busy_slots: float
     successful_requests: int | None
-    """The number of requests that the member has ended without failure; None: it does not count them."""
+    """The number of requests that the member has ended without failure, or None if it does not count."""
     updated_at: float
     halved_at: float
     recent_requests: float = 0.0
@@ -70,7 +79,7 @@ class MemberWeights:
         self._members: dict[Location, _MemberSpeed] = {}
 
     def get_weight(self, location: Location) -> float | None:
-        """Return the weight of a member; None: it has never reported a load."""
+        """Return the weight of a member, or None if it has never reported a load."""
         member = self._members.get(location)
         return None if member is None else member.capacity * WEIGHT_BASE**member.weight_exponent
 
@@ -98,7 +107,7 @@ class MemberWeights:
         member.busy_slots, member.successful_requests = _count_busy_slots(report), successful_requests
 
     def forget(self, location: Location) -> None:
-        """Drop a location; its next process begins anew."""
+        """Forget the weight of a location, so that its next process starts without a history."""
         self._members.pop(location, None)
 
     def adjust_to_speeds(self, locations: Iterable[Location], *, now: float) -> None:

@@ -1,4 +1,4 @@
-"""Whether a plan is still the one that an operator has confirmed.
+"""Checks by digests whether a change plan is still the one that an operator has confirmed.
 
 The digest of a plan has two parts, with a hyphen between them. The first stands for the new configuration alone. The
 digests of several hosts are joined with dots, in the order in which the hosts change.
@@ -13,7 +13,10 @@ from quaestor_actors.core.changes.plan import ChangePlan
 
 
 def compute_plan_digest(plan: ChangePlan) -> str:
-    """Return the digest of a plan. A host of an earlier version sends none, so its actions stand for the plan."""
+    """Return the digest that identifies a change plan.
+
+    A host of an earlier version sends none, so the digest of its actions is used instead.
+    """
     return plan.digest or f"actions-{sha256(repr(plan.actions).encode()).hexdigest()[:12]}"
 
 
@@ -23,7 +26,7 @@ def join_digests(plans: Iterable[ChangePlan]) -> str:
 
 
 def split_digest(digest: str) -> list[str]:
-    """Return the digest of each host."""
+    """Split the joined plan digest of several hosts into the digest of each host."""
     return digest.split(".")
 
 
@@ -33,7 +36,7 @@ def is_same_configuration(plan: ChangePlan, other: ChangePlan) -> bool:
 
 
 def explain_digest_mismatch(plan: ChangePlan, confirmed_digest: str) -> str:
-    """Return why a digest does not confirm a plan, for people; empty: it does.
+    """Return why a plan does not match the digest that an operator has confirmed, or "" if it does.
 
     A digest also confirms an empty plan for the same configuration: the cluster has begun that very change already.
     """

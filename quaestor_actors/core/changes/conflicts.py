@@ -1,4 +1,4 @@
-"""Members that cannot run at the same time, so that the old one must stop before the new one has proven anything."""
+"""Finds old members that must stop before a trial, because new members need their ports or data."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberConflict:
-    """An old member that must stop before an agent's trial."""
+    """An old member that must stop before an agent's trial, because that agent needs its port or data."""
 
     member: str
     agent: str
@@ -33,7 +33,10 @@ def find_conflicts(before: Mapping[str, AgentSpec], after: Mapping[str, AgentSpe
 
 
 def pair_renamed(added: Iterable[AgentSpec], removed: Iterable[AgentSpec]) -> list[tuple[AgentSpec, AgentSpec]]:
-    """Return the added and removed agents that may be one agent under two names, and must never run twice."""
+    """Return the pairs of an added and a removed agent that may be one renamed single-instance agent.
+
+    The two agents of such a pair must never run at the same time.
+    """
     new_ones, old_ones = ([agent for agent in each if agent.job is None] for each in (added, removed))
     old_singles = [agent for agent in old_ones if _is_single_instance(agent)]
     return [
@@ -49,7 +52,7 @@ def _is_single_instance(agent: AgentSpec) -> bool:
 
 
 def has_same_program(old: AgentSpec, new: AgentSpec) -> bool:
-    """Return whether two agents start programs of one name, in whatever release."""
+    """Return whether the executables of two agents have the same file name, in whatever release."""
     return basename(old.executable or "") == basename(new.executable or "")
 
 
@@ -59,7 +62,10 @@ def list_ports(agents: Iterable[AgentSpec]) -> dict[str, int]:
 
 
 def _find_port_conflicts(before: Mapping[str, int], after: Mapping[str, int]) -> Iterator[MemberConflict]:
-    """Yield the members whose ports go to others. Within an agent, members pass ports on unless they form a cycle."""
+    """Yield a conflict for each old member whose port a new member needs.
+
+    Within an agent, members pass ports on without a conflict, unless they form a cycle.
+    """
     holders = {port: name for name, port in before.items() if after.get(name) != port}
     needs = {name: holders[port] for name, port in after.items() if port in holders and before.get(name) != port}
     seen: set[str] = set()

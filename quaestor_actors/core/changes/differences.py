@@ -1,4 +1,7 @@
-"""The values that differ between two specifications, under the names and in the units of the configuration files."""
+"""Lists the values that differ between two specifications, as the configuration files name them.
+
+The values are in the units of the files.
+"""
 
 from __future__ import annotations
 
@@ -37,16 +40,19 @@ from quaestor_actors.core.spec import (
 
 PlainValue = str | int | float | tuple[str | int, ...] | None
 ValueChange = tuple[str, PlainValue, PlainValue]
-"""A key of the configuration files, and its value before and after; None: it is not set. `MASK` replaces secrets."""
+"""A changed configuration key, with its old and its new value.
+
+None means that the key is not set. `MASK` replaces secrets.
+"""
 
 _MAX_UNABRIDGED_LENGTH: Final = 30
-"""The length up to which a text is shown whole."""
+"""The maximum length of a changed value that a plan shows without abridging it."""
 _MAX_EQUAL_PART_LENGTH: Final = 12
-"""The length up to which the equal parts of longer texts are shown."""
+"""The maximum length of an unchanged part of a long value that a plan shows without abridging it."""
 _MAX_TEXT_LENGTH: Final = 200
 
 _TEXT_PART_PATTERN: Final = re.compile(r"\s+|/?[^\s/]+|/")
-"""The parts of a text that differ or not: words, and the steps of a path."""
+"""The pattern that splits a text into the tokens that are compared: words and path segments."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +61,7 @@ class _Secret:
 
 
 class _CommandLine(str):
-    """A text that may contain passwords."""
+    """A command line, which may contain passwords that must be masked."""
 
     __slots__ = ()
 
@@ -75,7 +81,7 @@ def _format_rlimits(limits: Iterable[tuple[str, int]]) -> dict[str, str | int]:
 
 
 def _index_by_type(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
-    """Return agents by name; the second one of a type is `Worker[1]`."""
+    """Return the agents by their type, with an index for repeated types, as in `Worker[1]`."""
     named: dict[str, AgentSpec] = {}
     for agent in agents:
         alike = sum(each.agent_type == agent.agent_type for each in named.values())
@@ -125,9 +131,9 @@ class _FieldLabel(NamedTuple):
     """How a plan shows a field of a specification."""
 
     name: str
-    """The name for people; empty: the keys of the field's own fields stand beside the others."""
+    """The name under which a plan shows the field, or "" to show its subfields without a prefix."""
     convert: _Converter | None = None
-    """The function that turns the field's value into the one of the file; None: they are equal."""
+    """The function that converts the field's value to its form in the file, or None if it is the same."""
 
 
 def _build_label(key: ConfigKey[object]) -> _FieldLabel:
@@ -158,7 +164,9 @@ FIELD_LABELS: Final[Mapping[tuple[type, str], _FieldLabel | None]] = {
     **{(kind, "name"): None for kind in (HostSpec, ReceiverSpec, ActorSpec, ServiceSpec)},
     (Floating, "agent"): None,
 }
-"""The label of each field by its class and name: first those that keys fill. None: plans do not show the field.
+"""The label under which plans show each specification field, or None for a hidden field.
+
+The key is the class and the field's name. The fields that configuration keys fill come first.
 
 `release` and `folder` are no keys, but people know them: the directory behind a link, and the one with the
 configuration.
@@ -218,7 +226,7 @@ def _diff_values(path: str, before: Any, after: Any) -> Iterator[ValueChange]:
 
 
 def _to_plain_value(value: Any) -> PlainValue:
-    """Return a value that processes of every version can read."""
+    """Convert a value to built-in types, which processes of every version can read."""
     if isinstance(value, float):
         return _simplify_number(value)
     plain: PlainValue = value.value if isinstance(value, Enum) else value
@@ -226,7 +234,10 @@ def _to_plain_value(value: Any) -> PlainValue:
 
 
 def describe_changes(changes: Iterable[ValueChange]) -> str:
-    """Return changes as a text for people. Of long values it has only the parts that differ."""
+    """Return a readable text that lists changed configuration values.
+
+    Of long values it shows only the parts that differ.
+    """
     texts = []
     for mapping, group in groupby(changes, key=_find_secret_mapping):
         if mapping:
@@ -243,7 +254,10 @@ def describe_changes(changes: Iterable[ValueChange]) -> str:
 
 
 def _find_secret_mapping(change: ValueChange) -> str:
-    """Return the key of the mapping that has a changed secret, e.g. `environmentVariables`; empty: it is no secret."""
+    """Return the key of the mapping that contains a changed secret, or "" if the value is no secret.
+
+    An example is `environmentVariables`.
+    """
     key, before, after = change
     return key.rpartition(".")[0] if {before, after} <= {None, MASK, NEW_MASK} else ""
 
@@ -291,7 +305,10 @@ def _format_difference(before: str, after: str) -> str:
 
 
 def _abridge_equal_parts(before: str, after: str) -> tuple[str, str]:
-    """Return two texts without most of their equal parts. The name of an option stays before its value."""
+    """Return two texts with their long common parts replaced by an ellipsis.
+
+    The name of an option stays before its value.
+    """
     old, new = _TEXT_PART_PATTERN.findall(before), _TEXT_PART_PATTERN.findall(after)
     abridged = ["", ""]
     for tag, start, end, new_start, new_end in SequenceMatcher(None, old, new).get_opcodes():
@@ -311,7 +328,10 @@ def _truncate_text(text: str) -> str:
 
 
 def _extract_context(equal: Sequence[str]) -> str:
-    """Return the end of equal parts that helps to understand the difference behind them: `… --db postgres:/`."""
+    """Return the end of an unchanged text that is shown as context before a difference.
+
+    An example is `… --db postgres:/`.
+    """
     word = next((at for at in range(len(equal), 0, -1) if equal[at - 1].isspace()), 0)
     option = word - 2 if word > 1 and equal[word - 2].startswith("-") else word
     begun = "".join(equal[word:])

@@ -10,7 +10,7 @@ from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.states import ConfigurationOutcome
 
 FILES_SAVED_ORIGIN: Final = "the files were saved"
-"""The `HistoryEntry.how` of a configuration that the file watch found."""
+"""The origin that the history records for a configuration that was applied by the file watcher."""
 
 
 _REVERTED_OUTCOMES: Final = frozenset({ConfigurationOutcome.ROLLED_BACK, ConfigurationOutcome.ABORTED})
@@ -25,25 +25,31 @@ class HistoryEntry:
     at: float
     """When the configuration was applied, in seconds since the epoch."""
     by: str
-    """The name of the user."""
+    """The name of the user who applied the configuration."""
     how: str
     """How the configuration was applied, in words: `launched`, `the file was saved`, `rollback to 5`."""
     configuration: Configuration
     actions: tuple[str, ...] = ()
-    """The changes that the configuration made, in words and without secrets."""
+    """Readable descriptions of the changes that the configuration made, without secrets."""
     former: int | None = None
-    """The number of the last good configuration when this one began; None: there was none."""
+    """The number of the last good configuration when this one was applied, or None if there was none."""
     canary: Canary | None = None
-    """How many members of each changed agent get the configuration until an operator decides; None: all."""
+    """The limit on how many members get the configuration as a canary, or None if all get it.
+
+    It applies to each changed agent, until an operator decides.
+    """
     result: ConfigurationOutcome = ConfigurationOutcome.TRIAL
     reason: str = ""
     """Why the configuration has this result, in words."""
     judged_at: float | None = None
-    """When the configuration got its result; None: it is on trial."""
+    """The time at which the configuration got its verdict, or None while it is on trial."""
     set_aside: int | None = None
-    """The number of the files' configuration, if an operator rolled back from it; None: the files have this one."""
+    """The number of the configuration in the files, if an operator has rolled back from it to this one.
+
+    It is None if the files contain this configuration.
+    """
     steps: tuple[ChangeStep, ...] | None = None
-    """The steps of the change before the commit; None: version 0.2.0 has written the entry."""
+    """The steps of the change before the commit, or None if version 0.2.0 wrote the entry."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,23 +61,23 @@ class ConfigurationHistory:
     """The damaged files of the history, each with the reason."""
 
     def find_entry(self, number: int) -> HistoryEntry | None:
-        """Return the entry of a number; None: there is none, or it was removed as too old."""
+        """Return the entry with this number, or None if there is none or it was removed as too old."""
         return next((each for each in self.entries if each.number == number), None)
 
     @property
     def last_good(self) -> HistoryEntry | None:
-        """The entry to which a failed change goes back; None: none was proven yet."""
+        """The entry to which a failed change rolls back, or None if no configuration was proven yet."""
         return next((each for each in reversed(self.entries) if each.result is ConfigurationOutcome.GOOD), None)
 
     @property
     def previous_good(self) -> HistoryEntry | None:
-        """The last good entry before the one in force; None: there is none, or it was removed as too old."""
+        """The last good entry before the one in force, or None if there is none or it was removed as too old."""
         current = self.in_force
         return None if current is None or current.former is None else self.find_entry(current.former)
 
     @property
     def in_force(self) -> HistoryEntry | None:
-        """The entry with which the cluster runs, or which is on trial there; None: there is none.
+        """The entry of the configuration that the cluster runs or has on trial, or None if there is none.
 
         It follows from the results. So one written file changes both, and a kill leaves no contradiction.
         """

@@ -1,4 +1,7 @@
-"""What a cluster runs between the start of a change and its commit: everything that either configuration needs."""
+"""Builds the specification that a cluster runs between the start of a change and its commit.
+
+It has everything that either configuration needs.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,9 @@ from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec
 
 
 def build_interim_spec(new: ClusterSpec, change: ConfigurationChange | None) -> ClusterSpec:
-    """Return the specification that runs now. Additions are in it; what stops or replaces anything else is not yet.
+    """Return the specification that runs during a change: the old one plus the additions of the new one.
+
+    Parts of the new one that stop or replace anything else are not in it yet.
 
     An agent has its new values here. Its supervisor gets the last good ones, too: see `core.agent.trial`.
     """
@@ -39,7 +44,10 @@ def index_by_type(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
 
 
 def waits_for_commit(old: AgentSpec | None, new: AgentSpec) -> bool:
-    """Return whether an agent changes without a trial, at the commit. A job's next run may be a month away."""
+    """Return whether an agent changes only at the commit, without a trial.
+
+    Jobs do so, because their next run may be a month away.
+    """
     if new.job is not None or old is None:
         return new.job is not None
     is_pinned = old.floating is not None and new.floating is None

@@ -1,4 +1,7 @@
-"""One-off steps that still run when their change is over. They finish, so all that they depend on has to stay."""
+"""Tracks one-off steps that still run after their change is over.
+
+They are allowed to finish, so all agents that they depend on have to stay.
+"""
 
 from __future__ import annotations
 
@@ -13,11 +16,11 @@ from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.tree.cluster_agents import ClusterAgents
 
 LateRuns = Mapping[str, tuple[AgentSpec, ...]]
-"""For each one-off step that still runs: its specification, and those of the agents that it depends on."""
+"""The specifications of each unfinished one-off step and of its dependencies, by the step's name."""
 
 
 def find_late_runs(progress: ChangeProgress, abandoned_spec: ClusterSpec, cluster: ClusterAgents) -> LateRuns:
-    """Return the steps that are running for a change, whose specification is no longer wanted."""
+    """Return the one-off steps that are still running for an abandoned change."""
     steps = (name for step in progress.change.steps if step.kind is StepKind.RUN for name in step.agents)
     if not (
         running := [name for name in steps if name in progress.stages and cluster.agents[name].report.has_processes]
@@ -29,12 +32,12 @@ def find_late_runs(progress: ChangeProgress, abandoned_spec: ClusterSpec, cluste
 
 
 def select_still_running(runs: LateRuns, cluster: ClusterAgents) -> LateRuns:
-    """Return the late runs that have not ended."""
+    """Return the unfinished one-off steps that may still have a process."""
     return {step: agents for step, agents in runs.items() if cluster.agents[step].report.has_processes is not False}
 
 
 def add_agents_to_spec(spec: ClusterSpec, runs: LateRuns) -> ClusterSpec:
-    """Return a specification with the agents that the runs need."""
+    """Return a cluster specification extended by the agents that unfinished one-off steps need."""
     if not runs:
         return spec
     known, needed = index_by_type(spec.agents), index_by_type(_list_agents(runs))
@@ -47,5 +50,8 @@ def _list_agents(runs: LateRuns) -> Iterable[AgentSpec]:
 
 
 def find_blocked_agents(runs: LateRuns) -> dict[str, str]:
-    """Return the agents whose members must neither start nor be replaced yet, each with the reason."""
+    """Return the agents that an unfinished one-off step blocks, each with the reason.
+
+    Their members must neither start nor be replaced yet.
+    """
     return {each.agent_type: f"{step} has not finished its run" for step, agents in runs.items() for each in agents}

@@ -1,4 +1,7 @@
-"""Agents that are no longer configured, and still matter: a job finishes its run, and data has one user at a time."""
+"""Tracks the agents that a change has removed, but whose processes may still run.
+
+A removed job finishes its run, and the data of a renamed agent has one user at a time.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ class LeavingAgents:
     jobs: tuple[AgentSpec, ...] = ()
     """The removed jobs, without their schedules."""
     renamed_pairs: frozenset[tuple[str, str]] = frozenset()
-    """The pairs of agents that may use the same data."""
+    """The pairs of an added and a removed agent that may be one renamed agent, and use the same data."""
 
     def add_jobs_to_spec(self, spec: ClusterSpec) -> ClusterSpec:
         """Return a specification with the removed jobs added."""
@@ -28,7 +31,7 @@ class LeavingAgents:
 def update_leaving_agents(
     before: LeavingAgents, previous: Iterable[AgentSpec], running: ClusterSpec, wanted: ClusterSpec
 ) -> LeavingAgents:
-    """Return the agents that leave after a new specification has come.
+    """Return the removed agents to track after a new specification has arrived.
 
     Args:
         before: the agents that were leaving so far.
@@ -50,19 +53,19 @@ def update_leaving_agents(
 
 
 def forget_jobs(before: LeavingAgents, finished: Container[str]) -> LeavingAgents:
-    """Forget the jobs that neither run nor will."""
+    """Stop tracking the removed jobs that have finished, and will not run again."""
     return replace(before, jobs=tuple(job for job in before.jobs if job.agent_type not in finished))
 
 
 def forget_renamed(before: LeavingAgents, supervised: Container[str]) -> LeavingAgents:
-    """Forget the agents that have no supervisor any more."""
+    """Stop tracking the pairs of renamed agents in which one agent no longer has a supervisor."""
     return replace(
         before, renamed_pairs=frozenset(two for two in before.renamed_pairs if all(name in supervised for name in two))
     )
 
 
 def find_start_blockers(leaving: LeavingAgents, cluster: ClusterAgents) -> Mapping[str, str]:
-    """Return the agents that must not start yet, each with the one that has to stop first."""
+    """Return the renamed agents that must not start yet, each with the agent that must stop first."""
 
     def has_processes(name: str) -> bool | None:
         # The supervisor of a removed agent ends with its last process.

@@ -1,4 +1,7 @@
-"""The order of a change: one-off steps first, then agents that lose nothing by a trial, then those that must stop."""
+"""Orders the steps of a configuration change by the agents' dependencies and risk of downtime.
+
+One-off steps come first, then agents that lose nothing by a trial, then those that must stop.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,10 @@ from quaestor_actors.core.spec import AgentSpec
 
 
 class TrialRisk(IntEnum):
-    """What the trial of an agent costs clients. Agents with a lower risk come first."""
+    """The risk that an agent's trial poses to clients.
+
+    Agents with a lower risk come first.
+    """
 
     ONE_OFF = 0
     NONE = 1
@@ -26,7 +32,9 @@ def order_steps(
     replaced: AbstractSet[str],
     conflicts: Sequence[MemberConflict],
 ) -> tuple[ChangeStep, ...]:
-    """Return the steps before the commit. An agent comes after all that it depends on, also through unchanged ones.
+    """Return the steps of a change before its commit, in the order of the agents' dependencies.
+
+    An agent comes after all that it depends on, also through unchanged agents.
 
     Args:
         agents: all agents of the new configuration.
@@ -54,7 +62,7 @@ def build_graph(agents: Mapping[str, AgentSpec]) -> dict[str, list[str]]:
 
 
 def add_dependencies(graph: Mapping[str, list[str]], names: list[str]) -> set[str]:
-    """Return some agents with all that they depend on, also through others."""
+    """Return the named agents together with all their direct and indirect dependencies."""
     found, left = set(names), list(names)
     while left:
         new = set(graph[left.pop()]) - found
@@ -66,7 +74,10 @@ def add_dependencies(graph: Mapping[str, list[str]], names: list[str]) -> set[st
 def _group_by_rank(
     graph: Mapping[str, list[str]], ranks: Mapping[str, tuple[bool, TrialRisk]]
 ) -> Iterator[tuple[str, ...]]:
-    """Yield the ranked agents in groups: each has the lowest rank among those whose dependencies are done."""
+    """Yield the agents in groups of equal rank, in dependency order and with the lowest risk first.
+
+    Each group has the lowest rank among the agents whose dependencies are done.
+    """
     places = {name: place for place, name in enumerate(graph)}
     sorter = TopologicalSorter(graph)
     sorter.prepare()

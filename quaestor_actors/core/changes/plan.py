@@ -30,13 +30,13 @@ _IMMUTABLE_SETTINGS: Final = {
         if key.effect is ChangeEffect.REFUSE
     },
 }
-"""Settings that cannot change while the cluster runs: their fields, and their names for people."""
+"""The readable name of each setting that cannot change while the cluster runs, by field name."""
 
 CANARY_SUBJECT: Final = "canary"
-"""The subject of the action that gives the configuration on trial another number of canaries."""
+"""The subject of the plan action that changes the number of canaries of the configuration on trial."""
 
 _MAX_LISTED_MEMBERS: Final = 3
-"""The number of members that change alike up to which each has a line of its own."""
+"""The maximum number of members with the same change that a plan lists on separate lines."""
 
 _IMMUTABLE_REASON: Final = "its actors were started with that; stop it on this host, and start it again"
 
@@ -46,22 +46,22 @@ class PlanAction(WireMessage):
     """One action of a plan: what starts, stops, is replaced or changes."""
 
     subject: str
-    """An agent, a member, a user actor, the balancer, the registry or the cluster."""
+    """The name of what the action affects: an agent, member, actor, the balancer, registry or cluster."""
     verb: str
-    """The value of a `PlanVerb`."""
+    """The kind of action, such as `start` or `replace`, as the value of a `PlanVerb`."""
     detail: str
     """A readable description of the values that change. It goes into logs, so it contains no secrets."""
     changes: tuple[ValueChange, ...] = ()
-    """The values that change, for programs: complete, and also without secrets."""
+    """The complete list of changed values in machine-readable form, with secrets masked."""
     step: int = 0
-    """The step of the change in which the action begins, from 1; 0: it happens at once."""
+    """The number of the step in which the action begins, from 1, or 0 if it happens at once."""
     effect: str = ""
-    """What clients or data notice of the action, in words."""
+    """A readable description of the action's impact on clients or data."""
     has_gap: bool = False
-    """Whether a serving process stops before the next one serves."""
+    """Whether the action causes downtime, because a serving process stops before the next one serves."""
 
     def __str__(self) -> str:
-        """Return a line for people."""
+        """Return the action as one readable line."""
         remarks = ": ".join(filter(None, (f"step {self.step}" if self.step else "", self.effect)))
         return f"{self.verb:8} {self.subject}: {self.detail}{f' ({remarks})' if remarks else ''}"
 
@@ -72,11 +72,11 @@ class ChangePlan(WireMessage):
 
     actions: tuple[PlanAction, ...] = ()
     refusal: str | None = None
-    """Why the cluster refuses the plan; None: it can carry the plan out."""
+    """The reason why the cluster refuses the plan, or None if it can execute the plan."""
     steps: tuple[str, ...] = ()
-    """The steps in their order, for people; none: all actions happen at once."""
+    """The readable descriptions of the change's steps in order, or none if all actions happen at once."""
     digest: str = ""
-    """A digest of both configurations and all actions; empty: the host is of an earlier version."""
+    """A digest of both configurations and all actions, or "" if the host runs an earlier version."""
 
 
 def build_plan(old: ClusterSpec, new: ClusterSpec) -> ChangePlan:
@@ -108,7 +108,7 @@ def build_plan(old: ClusterSpec, new: ClusterSpec) -> ChangePlan:
 
 
 def with_previous_order(old: ClusterSpec, new: ClusterSpec) -> ClusterSpec:
-    """Return the new specification, where the same variables and limits of an agent have the order of the old one.
+    """Return the new specification with unchanged environment variables and rlimits in their old order.
 
     The order is part of a member's fingerprint, but no reason to replace the member.
     """
@@ -126,7 +126,7 @@ def _with_order_from(old: AgentSpec, new: AgentSpec) -> AgentSpec:
 
 
 def summarize_actions(actions: Iterable[PlanAction]) -> tuple[PlanAction, ...]:
-    """Return actions for people: one for all members of an agent that change alike, if there are more than a few."""
+    """Return the actions for display, merging the same action on many members of an agent into one."""
     alike: dict[tuple[str, str, str, str], list[PlanAction]] = {}
     for action in actions:
         agent, suffix = MemberName.parse(action.subject)
@@ -166,7 +166,7 @@ def with_all_members_killed(spec: ClusterSpec) -> ClusterSpec:
 
 
 def _explain_refusal(old: ClusterSpec, new: ClusterSpec) -> str | None:
-    """Return why a running cluster cannot change to a specification; None: it can."""
+    """Return why a running cluster cannot change to a new specification, or None if it can."""
     if old.name != new.name:
         return f"the cluster is called {old.name!r}, and its name cannot change to {new.name!r} while it runs"
     if not has_no_new_missing_prerequisite(old, new):
@@ -185,7 +185,10 @@ def _explain_refusal(old: ClusterSpec, new: ClusterSpec) -> str | None:
 
 
 def _refuse_other_data(old: ClusterSpec, new: ClusterSpec) -> str | None:
-    """Refuse to give the only member of the cluster's etcd another data directory, in which it would begin empty."""
+    """Return an error if a change moves a single-member etcd to another data directory, else None.
+
+    That etcd would begin empty in the new directory.
+    """
     before, after = find_etcd_agent(old), find_etcd_agent(new)
     if before is None or after is None or not (before.process_count and after.process_count):
         return None
@@ -200,7 +203,10 @@ def _refuse_other_data(old: ClusterSpec, new: ClusterSpec) -> str | None:
 
 
 def _refuse_other_etcd_hosts(old: ClusterSpec, new: ClusterSpec) -> str | None:
-    """Refuse a change after which too few members of the cluster's etcd are left to pass the data on."""
+    """Return an error if a change leaves less than a majority of the cluster's etcd hosts, else None.
+
+    Too few etcd members would be left to pass the data on.
+    """
     before, after = (() if (agent := find_etcd_agent(spec)) is None else agent.hosts for spec in (old, new))
     staying = [host for host in before if host in after]
     if not before or not after or len(staying) >= compute_majority(len(before)):
@@ -278,7 +284,7 @@ def _get_port(agent: AgentSpec, number: int) -> int | None:
 
 
 def _diff_agent_order(old: ClusterSpec, new: ClusterSpec) -> tuple[ValueChange, ...]:
-    """Return the change of the order in which agents restart with each other, if it matters."""
+    """Return the change in the order of the agents, if the restart strategy depends on that order."""
     before, after = ([agent.agent_type for agent in spec.agents] for spec in (old, new))
     orders = tuple(name for name in before if name in after), tuple(name for name in after if name in before)
     return () if new.strategy is not Strategy.REST_FOR_ONE or orders[0] == orders[1] else (("agents", *orders),)
@@ -316,7 +322,7 @@ def _plan_balancer(old: BalancerSpec | None, new: BalancerSpec | None) -> list[P
 
 
 def has_no_new_missing_prerequisite(running: ClusterSpec, changed: ClusterSpec) -> bool:
-    """Return whether everything that this machine lacks is part of the running configuration, too.
+    """Return whether a changed configuration adds no file, program or user that this machine lacks.
 
     A typing error in a changed file must not reach the running cluster. But a disk that is not mounted must not prevent
     all other changes.
@@ -336,7 +342,10 @@ def has_no_new_missing_prerequisite(running: ClusterSpec, changed: ClusterSpec) 
 
 
 def _list_external_names(spec: ClusterSpec) -> Iterator[str]:
-    """Yield the files, directories, users and modules that a specification names, but no programs of agents."""
+    """Yield the files, directories, users and modules that a specification needs on the machine.
+
+    The programs of agents are not included.
+    """
     found: list[str | None] = []
     for agent in (*spec.agents, *spec.static_agents):
         found += _list_agent_files(agent)

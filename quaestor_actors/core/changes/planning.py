@@ -1,4 +1,7 @@
-"""The plan of a change: its steps in their order, and what each action costs. Every way to a change uses it."""
+"""Plans a configuration change: the order of its steps, and the impact of each action.
+
+Every way of making a change uses this module.
+"""
 
 from __future__ import annotations
 
@@ -31,10 +34,10 @@ _DIGEST_LENGTH: Final = 10
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RunningMember:
-    """What a plan has to know about a member on this host."""
+    """The facts about a member on this host that are needed to plan a change."""
 
     is_stopped: bool = False
-    """Whether an operator has stopped the member, or its agent is done."""
+    """Whether an operator has stopped the member, or its agent has finished."""
     has_completed: bool = False
     is_changed: bool = False
     """Whether the member runs with the configuration that is on trial."""
@@ -61,7 +64,7 @@ def plan_change(
     is_rollback: bool = False,
     canary: Canary | None = None,
 ) -> PlannedChange:
-    """Return how a running cluster changes to a specification, or why it refuses.
+    """Return the plan by which a running cluster changes to a new specification, or why it refuses.
 
     Args:
         current: the last specification that the cluster has taken.
@@ -114,7 +117,10 @@ def plan_steps(
     is_rollback: bool = False,
     is_canary: bool = False,
 ) -> PlannedChange:
-    """Return the plan from the last good specification. `from_trial` has the actions from an unfinished change."""
+    """Return the plan and its steps for a change from the last good specification to a new one.
+
+    `from_trial` has the actions from an unfinished change.
+    """
     planner = _ChangePlanner(old, new, members, is_rollback=is_rollback)
     if is_canary and planner.conflicts:
         first = planner.conflicts[0]
@@ -126,7 +132,10 @@ def plan_steps(
 
 
 def plan_rollback(running: ClusterSpec, failed: ClusterSpec, good: ClusterSpec) -> ChangePlan:
-    """Return what happens, all at once, when a change fails or is aborted; `running` is what has run meanwhile."""
+    """Return the plan that rolls back a failed or aborted change, in which all actions happen at once.
+
+    `running` is the specification that has run during the change.
+    """
     one_offs = failed.one_off_steps | good.one_off_steps
     processes = (
         replace(each, verb=PlanVerb.CHANGE.value, effect=_NOT_RUN_EFFECT)
@@ -141,7 +150,10 @@ def plan_rollback(running: ClusterSpec, failed: ClusterSpec, good: ClusterSpec) 
 
 
 def _with_local_floating_members(spec: ClusterSpec, members: Mapping[str, RunningMember]) -> ClusterSpec:
-    """Return a specification with the floating members that run here. Their tokens do not matter for a plan."""
+    """Return a specification in which the floating agents have the members that run on this host.
+
+    Their fencing tokens do not matter for a plan.
+    """
 
     def place(agent: AgentSpec) -> AgentSpec:
         numbers = tuple(
@@ -181,7 +193,7 @@ def _parse_agent_name(subject: str) -> str:
 
 
 class _ChangePlanner:
-    """The steps from the last good specification to a new one."""
+    """The planner of the steps from the last good specification to a new one."""
 
     def __init__(
         self, old: ClusterSpec, new: ClusterSpec, members: Mapping[str, RunningMember], *, is_rollback: bool
@@ -259,7 +271,10 @@ class _ChangePlanner:
         return new.probe.kind is not ProbeKind.NONE and before != after
 
     def _explain_gap(self, member: str) -> str:
-        """Return why a member must stop before its new process starts; empty: it gets a successor, or is removed."""
+        """Return why a member must stop before its new process starts, or "" if it need not.
+
+        It need not if it gets a successor, or is removed.
+        """
         name = MemberName.parse(member)
         old, new, number = self._old_agents[name.agent], self._new_agents[name.agent], name.number
         if member in self._conflicts_by_subject:
@@ -277,7 +292,7 @@ class _ChangePlanner:
     # The actions
 
     def annotate_actions(self, actions: Iterable[PlanAction]) -> tuple[PlanAction, ...]:
-        """Return actions with their steps and effects, in the order of the steps."""
+        """Return the actions, each annotated with its step number and impact, sorted by step."""
         actions = tuple(actions)
         starting = {
             _parse_agent_name(each.subject) for each in actions if each.verb in {PlanVerb.START, PlanVerb.REPLACE}

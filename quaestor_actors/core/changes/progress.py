@@ -1,4 +1,4 @@
-"""The root's progress through the steps of a change, and its verdict.
+"""Tracks the root actor's progress through the steps of a configuration change, up to the verdict.
 
 Nothing here is stored. Each agent keeps its stage in its state file, so a new root comes to the same step from their
 reports. Only the launcher commits a change, after it has written the verdict to the history.
@@ -25,13 +25,13 @@ from quaestor_actors.core.tree.cluster_agents import AgentReport, ClusterAgents
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeProgress:
-    """How far a change has come."""
+    """The progress of a configuration change through its steps."""
 
     change: ConfigurationChange
     steps_begun: int = 0
-    """How many steps have begun."""
+    """The number of the change's steps that have begun."""
     stages: Mapping[str, TrialStage] = field(default_factory=lambda: MappingProxyType({}))
-    """The stage of each agent in the steps that have begun."""
+    """The trial stage that each agent may reach, according to the steps that have begun."""
     released_members: frozenset[str] = frozenset()
     """The members that were stopped early by the steps that have begun."""
     awaited_one_offs: tuple[str, ...] = ()
@@ -41,12 +41,12 @@ class ChangeProgress:
 
     @property
     def failure(self) -> str:
-        """Why no agent may continue with the change; empty: they may."""
+        """The reason why the change has failed and no agent may continue with it, or "" if they may."""
         return self.change.failure or ("" if self.verdict is None else self.verdict.error)
 
     @property
     def step_description(self) -> str:
-        """The current step in words; empty: there is none."""
+        """A readable description of the change's current step, or "" if there is none."""
         if self.awaited_one_offs:
             return f"waiting for the previous run of {format_member_list(self.awaited_one_offs)}"
         if not self.steps_begun or self.verdict is not None or self.failure:
@@ -64,7 +64,7 @@ class ChangeProgress:
 def sync_progress(
     before: ChangeProgress | None, change: ConfigurationChange | None, *, awaited_one_offs: tuple[str, ...]
 ) -> ChangeProgress | None:
-    """Return the progress of the change that the launcher has sent, which may be the current one."""
+    """Return the progress for a change sent by the launcher, continued if it is the current change."""
     if change is None:
         return None
     if awaited_one_offs:
@@ -106,7 +106,7 @@ def _get_step_stage(step: ChangeStep) -> TrialStage:
 def advance_progress(
     progress: ChangeProgress, cluster: ClusterAgents, agents: Iterable[AgentSpec], unplaced_agents: Container[str]
 ) -> ChangeProgress:
-    """Return the progress after new reports.
+    """Return the change's progress, advanced according to the agents' latest reports.
 
     Args:
         progress: the progress so far.
@@ -146,7 +146,7 @@ def _has_finished(report: AgentReport | None, stage: TrialStage) -> bool:
 
 
 def _find_obstacles(cluster: ClusterAgents, names: Iterable[str]) -> Iterator[str]:
-    """Yield why any of these agents cannot continue without an operator."""
+    """Yield the reasons why these agents cannot continue with a change until an operator acts."""
     seen: set[str] = set()
     for name in names:
         if missing_prerequisite := cluster.agents[name].report.missing_prerequisite:

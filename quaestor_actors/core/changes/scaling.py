@@ -17,7 +17,7 @@ class Unscalable(WireMessage):
 
     reason: str
     is_unknown: bool = False
-    """Whether the reason is that the agent does not exist."""
+    """Whether scaling is refused because the agent does not exist."""
 
 
 def scale_agent(spec: ClusterSpec, agent_type: str, count: int) -> ClusterSpec | Unscalable:

@@ -18,7 +18,9 @@ def find_emptied_file(before: Configuration, now: Configuration) -> str | None:
 
 
 def find_removed_files(before: Configuration, now: Configuration, *, has_balancer: bool) -> tuple[str, ...]:
-    """Return the files that were not found, although they would still be read. A new release is complete as it is.
+    """Return the configuration files that have disappeared, although they would still be read.
+
+    A new release counts as complete, so no file of it is missing.
 
     Args:
         before: the configuration in force.
@@ -40,15 +42,15 @@ def _is_balancer_file(file: str) -> bool:
 
 
 def describe_open_file(file: str) -> str:
-    """Return why a file that is being written is not used."""
+    """Return the message that a configuration file is not used while it is being written."""
     return f"{file}: is being written; it is not used until its writer has closed it"
 
 
 def describe_emptied_file(file: str) -> str:
-    """Return why a file that has become empty is not used."""
+    """Return the message that a configuration file is not used because it has become empty."""
     return f"{file}: has become empty; write it again, or run `quaestor apply` if it is meant to be empty"
 
 
 def describe_removed_file(file: str) -> str:
-    """Return why the removal of a file does not count yet."""
+    """Return the message that the removal of a configuration file takes effect only after a delay."""
     return f"{file}: was removed a moment ago; that counts after {REMOVAL_WAIT_S:g} s, or at `quaestor apply`"

@@ -1,4 +1,4 @@
-"""A change of a cluster's configuration: what the members have to prove, and the verdict."""
+"""The data types of a configuration change: its canary, its steps and its verdict."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ _CANARY_PATTERN = re.compile(r"([0-9]{1,4}) ?(%?)")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Canary(WireMessage):
-    """How many members of each changed agent get a new configuration before an operator decides."""
+    """The number or percentage of each changed agent's members that try a new configuration first.
+
+    An operator then decides whether the others get it.
+    """
 
     count: int
     is_percent: bool = False
@@ -32,12 +35,12 @@ class Canary(WireMessage):
         return max(1, ceil(members * self.count / _HUNDRED_PERCENT)) if self.is_percent else self.count
 
     def __str__(self) -> str:
-        """Return the canary as an operator types it."""
+        """Return the canary size as an operator types it, such as `2` or `25%`."""
         return f"{self.count}%" if self.is_percent else str(self.count)
 
 
 def try_parse_canary(text: str) -> Canary | None:
-    """Return the canary that an operator has typed, `2` or `25%`; None: the text is no such thing."""
+    """Parse a canary size such as `2` or `25%`, or return None if the text is invalid."""
     found = _CANARY_PATTERN.fullmatch(text.strip())
     count = int(found[1]) if found else 0
     if found is None or not count or (found[2] and count > _HUNDRED_PERCENT):
@@ -46,10 +49,10 @@ def try_parse_canary(text: str) -> Canary | None:
 
 
 def parse_canary(text: str) -> Canary:
-    """Return the canary that an operator has typed.
+    """Parse a canary size such as `2` or `25%`.
 
     Raises:
-        ValueError: the text is no such thing.
+        ValueError: the text is not a valid canary size.
     """
     if (canary := try_parse_canary(text)) is None:
         raise ValueError(f"{text!r} is neither a number of members, such as 1, nor a share of them, such as 25%")
@@ -57,27 +60,30 @@ def parse_canary(text: str) -> Canary:
 
 
 class StepKind(StrEnum):
-    """What the agents of a step do."""
+    """The kind of work that the agents do in one step of a configuration change."""
 
     RUN = "run"
-    """One-off steps run to their end."""
+    """The step runs one-off agents, such as migrations, until they complete."""
     PROVE = "prove"
-    """A new process of each agent serves for the settling time."""
+    """The step starts a new process of each agent, which must serve for the settle time."""
     REPLACE = "replace"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeStep:
-    """The part of a change that happens at the same time. The next step begins when all its agents have finished."""
+    """One step of a configuration change, which its agents perform at the same time.
+
+    The next step begins when all of them have finished.
+    """
 
     kind: StepKind
     agents: tuple[str, ...]
     released: tuple[str, ...] = ()
-    """Members that stop first, because the agents need their ports or their data."""
+    """The members that stop first, because the step's agents need their ports or their data."""
 
 
 def describe_steps(steps: Sequence[ChangeStep]) -> tuple[str, ...]:
-    """Return steps for people, with the commit that follows them."""
+    """Return a readable title for each step of a change, and for the commit that follows them."""
     titles = [
         f"{f'stop {format_member_list(step.released)}; ' if step.released else ''}{step.kind} "
         f"{format_member_list(step.agents)}"
@@ -93,18 +99,21 @@ class ConfigurationChange:
     number: int
     """The number of the change in the history."""
     previous_spec: ClusterSpec | None
-    """The last good specification, as it is scaled; None: there is none, and every member gets the new one."""
+    """The last good specification with its current scaling, or None if there is none.
+
+    Without one, every member gets the new specification.
+    """
     canary: Canary | None = None
-    """How many members of each agent get the change first; None: all members get it."""
+    """The number of each agent's members that get the change as canaries, or None if all get it."""
     steps: tuple[ChangeStep, ...] = ()
     failure: str = ""
-    """Why the change is paused; empty: it is not."""
+    """The reason why the change has failed and is paused, or "" if it has not."""
 
 
 def edit_previous_spec(
     change: ConfigurationChange | None, edit: Callable[[ClusterSpec], ClusterSpec]
 ) -> ConfigurationChange | None:
-    """Return a change with another last good specification, if it has one."""
+    """Return the change with `edit` applied to its last good specification, if it has one."""
     return (
         change
         if change is None or change.previous_spec is None
@@ -114,10 +123,10 @@ def edit_previous_spec(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeVerdict:
-    """How a change has ended."""
+    """The result of a configuration change's trial: good, or failed with an error."""
 
     number: int
     error: str = ""
-    """Why the change has stopped; empty: it is good."""
+    """The reason why the change has failed, or "" if the configuration is good."""
     is_canary: bool = False
     """Whether only the canaries have proven the change."""

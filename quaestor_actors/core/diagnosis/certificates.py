@@ -12,11 +12,14 @@ class CertificateFiles(NamedTuple):
 
     chain: str
     key: str
-    """The file with the private key; the same as `chain` if that holds the key, too."""
+    """The path of the private key file, which is the certificate's own file if that contains the key."""
 
 
 def list_certificates(spec: ClusterSpec) -> tuple[CertificateFiles, ...]:
-    """Return the certificates of the balancer, of the API, and of the cluster as a client of services and of etcd."""
+    """Return the certificate files that a cluster presents as a server or as a client.
+
+    They are those of the balancer, of the API, and of the cluster as a client of services and of etcd.
+    """
     tls = [*(agent.tls for agent in spec.agents), *(store.tls for store in spec.stores)]
     pairs = {(each.client_certificate, each.client_private_key_file) for each in tls}
     pairs |= {(each.certificate, each.private_key_file) for each in (spec.balancer, spec.api) if each is not None}

@@ -1,4 +1,6 @@
-"""Decides whether a launcher may limit its members, and says what to grant if it may not: pure functions.
+"""Decides whether a launcher may set cgroup limits on its members, and what to grant if it may not.
+
+All functions are pure.
 
 The rules are those of the kernel's cgroup-v2 document and of systemd's CGROUP_DELEGATION: a program makes groups only
 below the one in which it was started, and where systemd runs, only if systemd has delegated that group.
@@ -21,7 +23,7 @@ _UNIFIED_HIERARCHY_REMEDY = "boot with the kernel options `systemd.unified_cgrou
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EnclosingSystemdUnit:
-    """A service or scope of systemd."""
+    """The systemd service or scope that contains a cgroup."""
 
     name: str
     is_user_unit: bool
@@ -34,7 +36,7 @@ class EnclosingSystemdUnit:
 
 
 def find_systemd_unit(group: PurePath) -> EnclosingSystemdUnit | None:
-    """Return the innermost unit that a group belongs to; None: there is none."""
+    """Return the innermost systemd unit that contains a cgroup, or None if there is none."""
     for each in (group, *group.parents):
         if each.suffix in {".service", ".scope"}:
             return EnclosingSystemdUnit(name=each.name, is_user_unit="/user@" in str(each.parent))
@@ -46,15 +48,18 @@ class CgroupRights:
     """What the machine's control groups allow one launcher to do."""
 
     home: PurePath | None
-    """The directory of the group below which the launcher would make groups; None: cgroup v2 is not mounted."""
+    """The directory of the cgroup below which the launcher creates cgroups, or None without cgroup v2."""
     uid: int = 0
     v1_controllers: frozenset[str] = frozenset()
     """The controllers that are bound to cgroup v1."""
     missing_controllers: frozenset[str] = frozenset()
     available_controllers: frozenset[str] = frozenset()
-    """The controllers that `home` has got from its parent."""
+    """The controllers that the launcher's base cgroup has received from its parent."""
     is_root: bool = False
-    """Whether `home` is the root of the machine's groups, which may have processes besides its children."""
+    """Whether the launcher's base cgroup is the machine's root cgroup.
+
+    The root may have processes besides its child cgroups.
+    """
     has_systemd: bool = False
     is_delegated: bool = False
     is_main_process: bool = False
@@ -62,19 +67,19 @@ class CgroupRights:
     is_read_only: bool = False
     is_writable: bool = False
     foreign_processes: tuple[str, ...] = ()
-    """The processes in `home` that are not the cluster's, as text for people."""
+    """Readable descriptions of the processes in the launcher's base cgroup that are not the cluster's."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LimitObstacle:
-    """Why a limit cannot be enforced, and what to grant."""
+    """The reason why a CPU or memory limit cannot be enforced, with its remedy."""
 
     cause: str
     remedy: str
 
 
 def find_machine_obstacle(rights: CgroupRights, controller: CgroupController) -> LimitObstacle | None:
-    """Return what prevents a limit for every launcher on this machine; None: nothing does."""
+    """Return the problem that prevents a cgroup limit on this whole machine, or None if there is none."""
     if controller in rights.v1_controllers:
         return LimitObstacle(
             cause=f"the {controller} controller of this machine is bound to cgroup v1", remedy=_UNIFIED_HIERARCHY_REMEDY
@@ -94,7 +99,7 @@ def find_machine_obstacle(rights: CgroupRights, controller: CgroupController) ->
 
 
 def find_limit_obstacle(rights: CgroupRights, controller: CgroupController) -> LimitObstacle | None:
-    """Return what prevents a limit for this launcher; None: nothing does."""
+    """Return the problem that keeps this launcher from enforcing a cgroup limit, or None if there is none."""
     found = find_machine_obstacle(rights, controller)
     if found is not None or rights.home is None:
         return found
@@ -186,7 +191,7 @@ def _quote_path(path: PurePath) -> str:
 
 
 def find_descendants(parents: Mapping[int, int], ancestors: Container[int]) -> set[int]:
-    """Return the processes of a group that are among some ancestors, or descend from one.
+    """Return the pids in a cgroup that are among `ancestors` or descend from one of them.
 
     Args:
         parents: the parent of each process of the group.
@@ -200,7 +205,7 @@ def find_descendants(parents: Mapping[int, int], ancestors: Container[int]) -> s
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UnenforcedLimit:
-    """A limit of the configuration that members do not have."""
+    """A warning that a configured CPU or memory limit is not enforced on an agent's members."""
 
     where: str
     """Where the limit's key is in the configuration."""
@@ -223,14 +228,17 @@ def list_configured_limits(spec: ClusterSpec) -> Iterator[tuple[AgentSpec, Cgrou
 
 
 def locate_limit_key(agent: AgentSpec, controller: CgroupController) -> str:
-    """Return where a limit is configured; a specification from Python has no file."""
+    """Return where an agent's CPU or memory limit is set in the configuration.
+
+    For a specification from Python, which has no file, it names the key and the agent.
+    """
     return dict(agent.limit_places).get(controller.config_key, f"{controller.config_key} of {agent.agent_type}")
 
 
 def build_limit_warning(
     agent: AgentSpec, controller: CgroupController, found: LimitObstacle, *, if_started_here: bool
 ) -> UnenforcedLimit:
-    """Return the warning about a limit that has an obstacle.
+    """Return the warning that an agent's CPU or memory limit cannot be enforced.
 
     Args:
         agent: has the limit.

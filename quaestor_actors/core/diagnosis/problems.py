@@ -1,4 +1,4 @@
-"""Problems around a cluster, and their remedies: the judgements of `quaestor doctor` about what it has measured."""
+"""The checks of `quaestor doctor`, which turn its measurements into findings with remedies."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ BASE_DESCRIPTORS = 256
 """How many descriptors an actor's process needs in addition to its connections."""
 DESCRIPTORS_PER_MEMBER = 4
 CERTIFICATE_RENEWAL_PERIOD = timedelta(days=30)
-"""How long before its end a certificate that is valid for a year or more should be renewed."""
+"""The time before its expiry at which a certificate valid for a year or more should be renewed."""
 MAX_NAMED_PROCESSES = 20
 """The maximum number of processes that a message names."""
 
@@ -37,7 +37,7 @@ class Severity(StrEnum):
     ERROR = "error"
     """Something does not work, or is not safe."""
     WARNING = "warning"
-    """Everything works, but may surprise."""
+    """Everything works, but may behave unexpectedly."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,7 +45,7 @@ class Finding:
     """One problem that `quaestor doctor` has found, with its remedy."""
 
     check: str
-    """The check that has found it, as one word that never changes."""
+    """The stable one-word name of the check that has found the problem."""
     severity: Severity
     what: str
     where: str
@@ -53,7 +53,10 @@ class Finding:
 
 
 def build_kill_command(pids: Iterable[int]) -> str:
-    """Return the command that ends members by hand. It ends their process groups, and so their children."""
+    """Return a `kill` command line with which an operator can end members and their children.
+
+    It ends their process groups.
+    """
     return " ".join(("kill", "--", *(f"-{pid}" for pid in sorted(pids))))
 
 
@@ -77,7 +80,10 @@ def describe_leftover_members(members: Mapping[int, str], cluster: str) -> str:
 
 
 def check_clock_skew(offset_s: float, *, uncertainty_s: float, where: str) -> Finding | None:
-    """Return the problem if this machine's clock is this far ahead of another one."""
+    """Return a finding if this machine's clock differs too much from etcd's, else None.
+
+    `offset_s` is how far this machine's clock is ahead.
+    """
     apart_s = abs(offset_s) - uncertainty_s
     if apart_s <= MAX_CLOCK_SKEW_S:
         return None
@@ -92,7 +98,10 @@ def check_clock_skew(offset_s: float, *, uncertainty_s: float, where: str) -> Fi
 
 
 def check_descriptor_limit(limit: int, *, members: int, where: str) -> Finding | None:
-    """Return the problem if a process may open too few files. Our processes raise their limit to the hard limit."""
+    """Return a finding if the limit of open files is too low for the number of members, else None.
+
+    Our processes raise their limit to the hard limit.
+    """
     needed = BASE_DESCRIPTORS + DESCRIPTORS_PER_MEMBER * members
     if limit >= needed:
         return None
@@ -106,7 +115,7 @@ def check_descriptor_limit(limit: int, *, members: int, where: str) -> Finding |
 
 
 def check_certificate_expiry(begins: datetime, ends: datetime, *, now: datetime, file: str) -> Finding | None:
-    """Return the problem if a certificate has expired, or will expire soon."""
+    """Return a finding if a certificate has expired or will expire soon, else None."""
     if now < ends - min((ends - begins) / 10, CERTIFICATE_RENEWAL_PERIOD):
         return None
     is_over = ends <= now
@@ -122,7 +131,7 @@ def check_certificate_expiry(begins: datetime, ends: datetime, *, now: datetime,
 def check_package_version(
     package: str, *, installed: str | None, needed: tuple[int, ...], where: str
 ) -> Finding | None:
-    """Return the problem if a package is missing, or older than generated code needs."""
+    """Return a finding if a package is missing or older than the generated code needs, else None."""
     wanted = ".".join(map(str, needed))
     if installed is not None and known_bugs.parse_version(installed) >= needed:
         return None
@@ -137,7 +146,7 @@ def check_package_version(
 
 
 def check_etcd_version(version: str, *, where: str) -> Finding | None:
-    """Return the problem if this version of etcd has known bugs."""
+    """Return a finding if this version of etcd has known bugs, else None."""
     numbers = known_bugs.parse_version(version)
     fixed_in = {what: end for what, spans in _ETCD_BUGS for first, end in spans if first <= numbers < end}
     if not numbers or not fixed_in:
@@ -154,7 +163,7 @@ def check_etcd_version(version: str, *, where: str) -> Finding | None:
 
 
 def describe_etcd_data_loss_risk(version: str, *, where: str) -> str:
-    """Return why this version of etcd is no place for data that must not be lost, and the remedy; empty: it is one."""
+    """Return a warning with a remedy if this version of etcd may lose data, or "" if it is safe."""
     if not known_bugs.has_bug(known_bugs.LOST_WRITE_BUG, known_bugs.parse_version(version)):
         return ""
     return (

@@ -172,11 +172,14 @@ _REMEDIES = (
         "see whether the server that {agent} connects to works",
     ),
 )
-"""The remedies for all other failures. Patterns ignore case, and the first one that matches counts."""
+"""The remedies for failures other than health check connection errors, each with a reason pattern.
+
+Patterns ignore case, and the first one that matches counts.
+"""
 
 
 def suggest_remedy(reason: str, agent: str) -> str:
-    """Return what helps against the cause of a failure.
+    """Return the advice that an operator gets for the reason of a member's failure.
 
     Args:
         reason: the reason of the failure.
@@ -190,7 +193,7 @@ def suggest_remedy(reason: str, agent: str) -> str:
 
 
 def suggest_store_remedy(reason: str) -> str:
-    """Return what helps a registry that cannot use its etcd; empty if nothing is known.
+    """Return advice for a registry that cannot use its etcd, or "" if none is known.
 
     Args:
         reason: why the registry cannot use etcd.

@@ -1,4 +1,4 @@
-"""The locations of a service that an answer names: in which order, and with which weights."""
+"""Chooses the locations of a service for a DNS answer, with their order and weights."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ _MAX_WEIGHT = 10_000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WeightedLocation:
-    """One location of an answer."""
+    """A location in a DNS answer, with its SRV weight."""
 
     location: Location
     weight: int
-    """For SRV: the share of clients that should use it, from 1 to 10,000."""
+    """The location's weight in an SRV record, from 1 to 10,000, which sets its share of the clients."""
 
 
 def choose_locations(
@@ -31,7 +31,9 @@ def choose_locations(
     non_grpc_servers: Container[Registration],
     shuffle: Callable[[list[LiveEntry]], None],
 ) -> tuple[WeightedLocation, ...]:
-    """Return the usable locations of a service, those with most free capacity first; busy ones if there are no others.
+    """Return the locations of a service for a DNS answer, those with the most free capacity first.
+
+    They are the usable locations, or the busy ones if there are no others.
 
     Args:
         view: The current view.

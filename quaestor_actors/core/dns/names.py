@@ -1,4 +1,6 @@
-"""What a name in DNS means. Names here are those before the domain: `Greeter.prod` for `Greeter.prod.quaestor`.
+"""Resolves DNS names to services and IP addresses.
+
+Names here are without the domain: `Greeter.prod` stands for `Greeter.prod.quaestor`.
 
 A service in a scope is SERVICE.SCOPE, in the empty scope SERVICE. Both may have dots. DNS compares letters without
 case, and host names have only letters, digits and hyphens. So names are compared in lower case, with a hyphen for every
@@ -20,31 +22,37 @@ ServiceKey = tuple[str, str]
 _INVALID_CHARACTER = re.compile(r"[^a-z0-9._-]")
 
 _SRV_NAME_PATTERN = re.compile(r"_([^.]+)\._tcp\.(.+)", re.DOTALL)
-"""Matches `_http._tcp.Greeter` (RFC 2782). The registry knows no protocols, so each means all locations."""
+"""The pattern of an SRV name such as `_http._tcp.Greeter` (RFC 2782).
+
+The registry knows no protocols, so each such name means all locations.
+"""
 
 _TCP_PREFIX = "_tcp."
 
 _GRPCLB_LABEL = "grpclb"
-"""The label under which gRPC would expect balancers of an old protocol: github.com/grpc/proposal A5."""
+"""The DNS label under which gRPC looks up balancers of its old grpclb protocol.
+
+See github.com/grpc/proposal A5.
+"""
 
 _ADDRESS_LABEL = "addr"
 
 _ADDRESS_NAME_PATTERN = re.compile(rf"(?:[0-9]+\.)?([0-9a-f-]+)\.{_ADDRESS_LABEL}")
-"""Matches the name of an address, with or without a port."""
+"""The pattern of a DNS name that encodes an IP address, with or without a port."""
 
 
 class NoRecordsReason(Enum):
     """Why a name has no records of any type."""
 
     NAME = "name"
-    """There is no such name, and none below it."""
+    """The name does not exist, and no name below it does."""
     DATA = "data"
-    """There are only names below it."""
+    """The name has no records itself, but names below it exist."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServiceName:
-    """The name of a service."""
+    """The service to which a DNS name resolves."""
 
     service: ServiceKey
     has_addresses: bool
@@ -55,7 +63,7 @@ ResolvedName = ServiceName | IPv4Address | IPv6Address | NoRecordsReason
 
 
 def resolve_name(name: str, services: Iterable[ServiceKey]) -> ResolvedName:
-    """Return what a name stands for.
+    """Return the service or IP address that a DNS name stands for, or why it has no records.
 
     Args:
         name: Not empty; with any letters.
@@ -79,7 +87,10 @@ def resolve_name(name: str, services: Iterable[ServiceKey]) -> ResolvedName:
 
 
 def format_address_name(address: IPv4Address | IPv6Address) -> str:
-    """Return the name that stands for an address, whatever is registered."""
+    """Return the DNS name that encodes an IP address.
+
+    The name resolves whatever is registered.
+    """
     return f"{re.sub('[.:]', '-', address.exploded)}.{_ADDRESS_LABEL}"
 
 

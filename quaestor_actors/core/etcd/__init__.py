@@ -1,1 +1,1 @@
-"""The start of an etcd that is managed here: its arguments, its cluster, and its password file."""
+"""Decisions about running a managed etcd: its arguments, its cluster, and its password file."""

@@ -1,4 +1,7 @@
-"""Advice on installing or upgrading etcd. It never names the extra `[etcd]`: that is old, and x86-64 only."""
+"""The advice that users get on installing or upgrading etcd.
+
+It never names the extra `[etcd]`, because that is old, and for x86-64 only.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,10 @@ _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 def advise_download(machine: str) -> str:
-    """Return where etcd's makers have a build for an architecture, which is named as by `uname -m`."""
+    """Return advice on downloading etcd's official build for a CPU architecture.
+
+    The architecture is named as by `uname -m`.
+    """
     return f"put the linux-{_ARCHITECTURES.get(machine, machine)} build from {RELEASES} in PATH"
 
 

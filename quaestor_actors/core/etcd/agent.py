@@ -1,4 +1,7 @@
-"""What the `KeyValueStore` agent says about the etcd of a cluster. Each host has the agent, even one without etcd."""
+"""Reads the settings of a cluster's etcd from its `KeyValueStore` agent.
+
+Each host has the agent, even one without etcd.
+"""
 
 from __future__ import annotations
 
@@ -18,12 +21,12 @@ ETCD_MEMBER: Final = f"{KEY_VALUE_STORE}/1"
 
 
 def find_etcd_agent(spec: ClusterSpec) -> AgentSpec | None:
-    """Return the agent that names or runs the etcd of a cluster; None: there is none."""
+    """Return the agent that configures a cluster's etcd, or None if there is none."""
     return next((agent for agent in spec.agents if agent.agent_type == KEY_VALUE_STORE), None)
 
 
 def manages_etcd(spec: ClusterSpec) -> bool:
-    """Return whether a cluster starts its etcd with arguments of its own, on this host or on others."""
+    """Return whether a cluster starts its own etcd with generated arguments, on any of its hosts."""
     agent = find_etcd_agent(spec)
     if agent is None:
         return False
@@ -34,13 +37,16 @@ def manages_etcd(spec: ClusterSpec) -> bool:
 
 
 def find_managed_etcd(spec: ClusterSpec) -> AgentSpec | None:
-    """Return the agent of the etcd that this host starts with derived arguments; None: it starts no such etcd."""
+    """Return the agent of the etcd that this host starts with generated arguments, or None."""
     agent = find_etcd_agent(spec)
     return agent if agent is not None and spec.stores and _is_managed_here(agent) else None
 
 
 def has_other_members(agent: AgentSpec) -> bool:
-    """Return whether an agent is an etcd that this host starts with derived arguments, and one of several."""
+    """Return whether an agent runs this host's member of a managed etcd that has several members.
+
+    Managed means that this host starts it with generated arguments.
+    """
     return _is_managed_here(agent) and "," in read_flags(agent)["initial-cluster"]
 
 
@@ -53,7 +59,7 @@ def _is_managed_here(agent: AgentSpec) -> bool:
 
 
 def find_cookie_directory(agent: AgentSpec) -> str | None:
-    """Return the directory with the certificates of `clusterConfig.etcd`; None: the agent is another etcd."""
+    """Return the directory with the certificates of `clusterConfig.etcd`, or None for any other etcd."""
     directory, found, rest = (agent.tls.client_certificate or "").rpartition(f"/{HOST_CERTIFICATE_FILE}")
     return directory if found and not rest else None
 

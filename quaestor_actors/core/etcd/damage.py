@@ -1,4 +1,4 @@
-"""Decides whether the data of a host are damaged, by comparing them with those of the others.
+"""Decides whether a host's etcd data are damaged, by comparing their hash with other hosts'.
 
 etcd itself compares them each hour, and then refuses all changes without saying which are damaged. Its check at the
 start finds nothing if a host was away while the others have compacted their history.
@@ -17,18 +17,18 @@ DataDigest = tuple[int, int]
 
 
 class DataVerdict(StrEnum):
-    """What a host does after comparing its data with those of the others."""
+    """The action that a host takes after comparing its etcd data with those of the other hosts."""
 
     CONTINUE = "go on"
     """The host's data match those of a majority, and no server that answers has other data."""
     DISCARD_DATA = "begin anew"
     """The host's data are damaged: a majority has other data."""
     WAIT = "wait"
-    """The comparison is not conclusive yet."""
+    """The host waits, because the comparison of the etcd data is not conclusive yet."""
 
 
 def judge_data(own: DataDigest | None, others: Sequence[DataDigest | None]) -> DataVerdict:
-    """Return whether a host continues, discards its data, or waits.
+    """Compare a host's etcd data with the other hosts', and return whether to keep, discard or wait.
 
     Args:
         own: the digest of its data; None: its etcd does not answer.

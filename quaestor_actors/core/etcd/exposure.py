@@ -1,4 +1,4 @@
-"""Decides whether an etcd is open to a network: it listens beyond loopback, and asks for no certificate or login."""
+"""Detects an etcd that listens beyond loopback, and requires neither a certificate nor a login."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class EtcdUrl(NamedTuple):
 
 
 def parse_url(text: str) -> EtcdUrl | None:
-    """Return the address in one of etcd's URLs; None: it is a Unix socket, or no URL."""
+    """Parse one of etcd's URLs, or return None if it is a Unix socket or not a valid URL."""
     try:
         parts = urlsplit(text.strip())
         port = parts.port
@@ -45,7 +45,7 @@ def parse_url(text: str) -> EtcdUrl | None:
 
 
 def find_open_addresses(spec: ClusterSpec, environ: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the addresses at which the etcd that a cluster starts is open, by its configuration.
+    """Return the non-loopback addresses at which a cluster's etcd accepts anyone, by its configuration.
 
     Args:
         spec: the cluster.

@@ -37,7 +37,7 @@ DERIVED_FLAGS: Final = (
     "initial-cluster-token",
     "initial-cluster-state",
 )
-"""The flags of `build_etcd_arguments`, in order."""
+"""The names of the etcd flags that `build_etcd_arguments` generates, in order."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,7 +45,7 @@ class EtcdListener:
     """One of the two addresses on which an etcd listens: for clients, or for peers."""
 
     host: str
-    """The host name that others use."""
+    """The host name under which clients or peers reach this listener."""
     address: str
     """The IP address to listen on; etcd accepts no names here."""
     port: int
@@ -58,7 +58,7 @@ class EtcdListener:
 
     @property
     def advertised_url(self) -> str:
-        """The URL that others use."""
+        """The URL at which clients or peers reach this listener."""
         return self.build_url_for_host(self.host)
 
     def build_url_for_host(self, host: str) -> str:
@@ -104,17 +104,23 @@ def build_etcd_arguments(member: EtcdMember) -> tuple[str, ...]:
 
 
 def has_derived_arguments(arguments: Sequence[str]) -> bool:
-    """Return whether arguments begin with those of `build_etcd_arguments`."""
+    """Return whether etcd's arguments begin with those that `build_etcd_arguments` generates."""
     return tuple(word.partition("=")[0].removeprefix("--") for word in arguments[: len(DERIVED_FLAGS)]) == DERIVED_FLAGS
 
 
 def has_initial_state_override(arguments: Sequence[str]) -> bool:
-    """Return whether the user's arguments, behind the derived ones, say whether etcd founds a cluster or joins one."""
+    """Return whether the user has set `--initial-cluster-state` after the generated arguments.
+
+    That flag says whether etcd founds a cluster or joins one.
+    """
     return "initial-cluster-state" in parse_flags(arguments[len(DERIVED_FLAGS) :])
 
 
 def strip_workaround_arguments(arguments: Sequence[str]) -> tuple[str, ...]:
-    """Return derived arguments without those of `list_workaround_arguments`, which the configuration appends."""
+    """Return etcd's generated arguments without the appended workaround for its lost-write bug.
+
+    The configuration appends the arguments of `list_workaround_arguments`.
+    """
     derived, rest = tuple(arguments[: len(DERIVED_FLAGS)]), tuple(arguments[len(DERIVED_FLAGS) :])
     return derived + (
         rest[len(UNATTENDED_ARGUMENTS) :] if rest[: len(UNATTENDED_ARGUMENTS)] == UNATTENDED_ARGUMENTS else rest
@@ -122,7 +128,10 @@ def strip_workaround_arguments(arguments: Sequence[str]) -> tuple[str, ...]:
 
 
 def build_tls_arguments(data_directory: str) -> tuple[str, ...]:
-    """Return the arguments with which etcd requires a certificate from the cookie, of clients and of peers."""
+    """Return the arguments that make etcd require mutual TLS, with certificates derived from the cookie.
+
+    They apply to clients and to peers.
+    """
     values = {
         "trusted-ca-file": CA_CERTIFICATE_FILE,
         "cert-file": HOST_CERTIFICATE_FILE,
@@ -133,7 +142,10 @@ def build_tls_arguments(data_directory: str) -> tuple[str, ...]:
 
 
 def has_cookie_tls(flags: Mapping[str, str]) -> bool:
-    """Return whether flags are those of `build_tls_arguments`."""
+    """Return whether etcd's flags use the certificates that are derived from the cluster's cookie.
+
+    `build_tls_arguments` generates such flags.
+    """
     return flags.get("trusted-ca-file") == f"{flags.get('data-dir')}/{CA_CERTIFICATE_FILE}"
 
 
@@ -171,5 +183,8 @@ def drop_foreign_etcd_variables(arguments: Sequence[str], environment: Mapping[s
 
 
 def _format_member_name(host: str, port: int) -> str:
-    """Return the name of a member: its address for clients, which people look for in lists of members."""
+    """Return the name of an etcd member, which is its client address.
+
+    That is what people search for in lists of members.
+    """
     return join_address(host, port)

@@ -1,4 +1,4 @@
-"""Decides how the etcd of a host starts: with its data, as a founder of a cluster, or as a new member of one.
+"""Decides whether a host's etcd starts with its existing data, founds a cluster, or joins one.
 
 Each host knows nothing but the addresses of all. An etcd that has lost its data must not continue under its old
 identity: it may have confirmed writes that it does not remember, and another one would take it for their witness.
@@ -34,32 +34,35 @@ class DataStatus(StrEnum):
 
     EMPTY = "empty"
     FOUNDING = "founding"
-    """The data of an etcd that has never had a leader, and so has confirmed nothing."""
+    """The host has data of an etcd that has never had a leader, and so has confirmed no write."""
     MEMBER = "member"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DiskState:
-    """What a host has on its disk."""
+    """The state of the etcd data on a host's disk."""
 
     status: DataStatus
     ticket: str = ""
-    """The random text that identifies a host without data; empty: the host has data."""
+    """The random id of a host that has no etcd data yet, or "" if the host has data."""
     founders: Mapping[str, str] = field(default_factory=dict)
-    """The tickets of the hosts with which this one founds or has founded a cluster; empty: it has joined one."""
+    """The random id (ticket) of each host with which this one founds or has founded its etcd cluster.
+
+    It is empty if this host has joined an existing cluster.
+    """
     member_id: str = ""
     cluster_id: str = ""
-    """The id of the etcd cluster that the data belong to; empty: unknown."""
+    """The id of the etcd cluster that the data belong to, or "" if it is unknown."""
     is_data_rejected: bool = False
     """Whether the host's etcd has refused to start, because its data differ from those of the others."""
     is_sole_survivor: bool = False
-    """Whether an operator says that the other hosts have lost their data for ever."""
+    """Whether an operator has declared that the other hosts have lost their etcd data for good."""
     directory: str = ""
     """The data directory, for messages. It is known only for this host."""
 
     @property
     def has_data_or_ticket(self) -> bool:
-        """Whether the host has data, or a ticket."""
+        """Whether the host has etcd data, or the random id (ticket) of a host that waits for data."""
         return self.status is not DataStatus.EMPTY or bool(self.ticket)
 
 
@@ -69,13 +72,22 @@ class HostReport:
 
     disk: DiskState
     hosts: frozenset[str]
-    """The addresses of all hosts, as its configuration names them."""
+    """The addresses of all etcd hosts, according to the reporting host's configuration."""
     members: frozenset[str] | None = None
-    """The ids of all members of the host's etcd, as a majority knows them; None: its etcd does not serve now."""
+    """The ids of all members of the host's etcd cluster, or None if its etcd does not serve now.
+
+    They are the members that a majority knows.
+    """
     invited_tickets: frozenset[str] = frozenset()
-    """The tickets of the hosts that this host has added to its etcd. It may have no majority before they start."""
+    """The random ids (tickets) of the hosts that the reporting host has added to its etcd cluster.
+
+    Its etcd may have no majority before they start.
+    """
     lists_requester: bool = False
-    """Whether the requesting host is among the members of this host's etcd, whichever hosts it names."""
+    """Whether the host that asked for this report is a member of the reporting host's etcd cluster.
+
+    That does not depend on which hosts the configuration names.
+    """
 
 
 class NoReport(StrEnum):
@@ -83,16 +95,16 @@ class NoReport(StrEnum):
 
     LOST = "lost"
     FOREIGN = "foreign"
-    """The host has another cookie."""
+    """The host has a different cookie, so it does not belong to this cluster."""
 
 
 if TYPE_CHECKING:
 
     class HostReportJson(TypedDict):
-        """A `HostReport` on its way to another host."""
+        """The JSON form in which a `HostReport` is sent to another host."""
 
         standing: str
-        """The value of a `DataStatus`."""
+        """The kind of etcd data that the host has, as the value of a `DataStatus`."""
         ticket: str
         founders: dict[str, str]
         member: str
@@ -144,27 +156,30 @@ class StartupAction(StrEnum):
     CONTINUE_ALONE = "go on alone"
     """Start with the current data, and without the other members."""
     RECORD_FOUNDERS = "agree"
-    """Record the founders, and wait until the others have. A host may stop to report when its etcd runs."""
+    """Record which hosts found the etcd cluster, and wait until the other hosts have done so, too.
+
+    A host may stop reporting when its etcd runs.
+    """
     FOUND = "found"
     """Start as one of the founders of a cluster."""
     ASK_TO_JOIN = "ask"
-    """Ask another host to admit this one."""
+    """Ask another host to add this host to its etcd cluster."""
     MOVE_ASIDE = "move aside"
-    """The data are of no use any more: rename them, and decide again."""
+    """Rename the etcd data, which are no longer usable, and decide again."""
     WAIT = "wait"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartupDecision:
-    """The next action towards starting etcd, with what it needs."""
+    """A host's next action towards starting etcd, with the details for that action."""
 
     action: StartupAction
     wait_reason: str = ""
     """Why the host waits, if it does."""
     founders: Mapping[str, str] = field(default_factory=dict)
-    """The ticket of each founder, if this host is one of them."""
+    """The random id (ticket) of each host that founds the etcd cluster, if this host is one of them."""
     hosts_to_ask: tuple[str, ...] = ()
-    """The hosts to ask, one after the other until one answers."""
+    """The hosts to ask for admission to the etcd cluster, in order until one answers."""
 
 
 def build_founding_token(founders: Mapping[str, str]) -> str:
@@ -180,7 +195,7 @@ def compute_member_id(url: str, token: str) -> str:
 def decide_startup(
     address: str, own: DiskState, hosts: frozenset[str], reports: Mapping[str, HostReport | NoReport]
 ) -> StartupDecision:
-    """Return what the etcd of this host does next.
+    """Decide how this host starts its etcd, from its own disk and the reports of the other hosts.
 
     Args:
         address: the address of this host.
@@ -269,14 +284,14 @@ def _decide_without_data(
 
 
 def has_data(report: HostReport | NoReport) -> bool:
-    """Return whether a host answers, and its etcd is about to serve."""
+    """Return whether a host has answered, and has etcd data with which it is about to serve."""
     return isinstance(report, HostReport) and report.disk.status is not DataStatus.EMPTY
 
 
 def explain_no_majority(
     reports: Mapping[str, HostReport | NoReport], *, configured_hosts: Collection[str], alone_file: str
 ) -> str:
-    """Return why an etcd with data does not serve; empty: the reports of the other hosts do not tell.
+    """Return why this host's etcd has no majority, or "" if the other hosts' reports show no reason.
 
     Args:
         reports: those of the hosts of all other members, by address.
@@ -305,7 +320,10 @@ def _explain_foreign(addresses: Sequence[str]) -> str:
 def _may_founding_succeed(
     founders: Mapping[str, str], hosts: frozenset[str], answers: Mapping[str, HostReport]
 ) -> bool:
-    """Return whether a cluster that this host has begun to found may still get a leader. All other hosts answer."""
+    """Return whether an etcd cluster that this host has begun to found may still get a leader.
+
+    All other hosts must have answered.
+    """
     if any(report.disk.status is DataStatus.MEMBER for report in answers.values()):
         return True
     supporters = [

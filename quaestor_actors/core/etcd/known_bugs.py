@@ -1,4 +1,7 @@
-"""The bugs of etcd's versions that matter here, from its changelogs, and the arguments that avoid one of them."""
+"""The known bugs of etcd versions that affect quaestor, and the arguments that avoid one of them.
+
+They are taken from etcd's changelogs.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,9 @@ def has_bug(bug: VersionRanges, version: Version) -> bool:
 
 
 def list_workaround_arguments(version: Version, *, is_attended: bool) -> tuple[str, ...]:
-    """Return the arguments with which a killed server loses no change; most versions need none.
+    """Return the arguments that keep a killed etcd from losing a write, if its version has that bug.
+
+    Most versions need none.
 
     The versions with `LOST_WRITE_BUG` record which change was made last before they make it. If the database is saved
     in between, and the server killed then, the change is lost. With these arguments no timer saves the database, but

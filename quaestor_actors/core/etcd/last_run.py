@@ -1,4 +1,4 @@
-"""Decides from etcd's output whether its previous run has ended because of its data."""
+"""Decides from etcd's output whether its previous run ended because of damaged data."""
 
 from __future__ import annotations
 
@@ -6,11 +6,16 @@ import re
 from typing import Final, NamedTuple
 
 CRASHES_MEANING_DAMAGE: Final = 3
-"""The number of crashes in a row that counts as damage. Some damage shows only so, but so does a bug."""
+"""The number of etcd crashes in a row after which its data count as damaged.
+
+Some damage shows only as crashes, but so does a bug.
+"""
 
 _INCONSISTENCY_MESSAGE: Final = "found data inconsistency with peers"
 _HASH_MISMATCH_PATTERN: Final = re.compile(r'"found different hash values from remote peer".*"remote-peer-id":"(\w+)"')
-"""Matches the lines that name each member whose data differ (`server/etcdserver/corrupt.go`).
+"""The pattern of etcd's log lines that name a member with different data.
+
+See `server/etcdserver/corrupt.go`.
 
 etcd exits with `_INCONSISTENCY_MESSAGE` if its data differ from those of any other member, whichever of them is
 damaged.
@@ -20,7 +25,10 @@ _DAMAGE_PATTERN: Final = re.compile(
     r"|max entry size limit|snapshot not found|failed to recover v3 backend|invalid database|checksum error)",
     re.MULTILINE,
 )
-"""Matches etcd's last words if its files are damaged, or older than what it confirmed, as from a disk's backup."""
+"""The pattern of etcd's fatal errors about damaged or outdated data files.
+
+Files are outdated if they are older than what etcd has confirmed, as after restoring a disk's backup.
+"""
 _CRASH_PATTERN: Final = re.compile(
     r"^(?:panic|fatal error): (?!.*(?:out of memory|no space left|too many open))", re.MULTILINE
 )
@@ -28,24 +36,24 @@ _CRASH_PATTERN: Final = re.compile(
 
 
 class LastEtcdRun(NamedTuple):
-    """What the output of one run shows."""
+    """The signs of a crash or of damaged data in the output of etcd's last run."""
 
     has_crashed: bool
     reports_damage: bool
     differing_members: frozenset[str]
-    """The members whose data differ from those of this one."""
+    """The ids of the etcd members whose data differ from this member's."""
 
     def is_damaged(self, crashes: int) -> bool:
         """Return whether etcd cannot open its files, given the number of runs in a row that have crashed."""
         return self.reports_damage or crashes >= CRASHES_MEANING_DAMAGE
 
     def is_outvoted(self, members: int) -> bool:
-        """Return whether the data of this member are the wrong ones: those of most members differ from them."""
+        """Return whether this etcd member's data are wrong, because they differ from most members' data."""
         return 2 * len(self.differing_members) > members
 
 
 def parse_last_run(output: str) -> LastEtcdRun:
-    """Return what etcd's output since its start shows."""
+    """Scan the output of etcd's last run for crashes and signs of damaged data."""
     return LastEtcdRun(
         has_crashed=bool(_CRASH_PATTERN.search(output)),
         reports_damage=bool(_DAMAGE_PATTERN.search(output)),

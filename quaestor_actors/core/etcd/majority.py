@@ -11,7 +11,10 @@ def compute_majority(hosts: int) -> int:
 
 
 def describe_missing_majority(hosts: int, lost: Sequence[str], *, unusable: int = 0) -> str:
-    """Return why the hosts have no majority; empty: they may have one. `unusable` hosts answer, and cannot vote."""
+    """Return why etcd's hosts have no majority, or "" if they may have one.
+
+    `unusable` is the number of hosts that answer, but cannot vote.
+    """
     missing = compute_majority(hosts) - (hosts - len(lost) - unusable)
     if missing <= 0:
         return ""
@@ -22,6 +25,6 @@ def describe_missing_majority(hosts: int, lost: Sequence[str], *, unusable: int 
 
 
 def format_address_list(addresses: Iterable[str]) -> str:
-    """Return addresses as a part of a sentence."""
+    """Join addresses for use in a sentence, as in `a, b and c`."""
     *others, last = sorted(addresses)
     return f"{', '.join(others)} and {last}" if others else last

@@ -16,10 +16,10 @@ class ListedMember:
     member_id: str
     """The member's id, in the form that etcdctl uses."""
     name: str
-    """The member's name; empty: the member was added, and has never run."""
+    """The member's name, or "" if the member was added and has never run."""
     peer_urls: tuple[str, ...]
     client_urls: tuple[str, ...]
-    """The member's URLs for clients; empty: the member has never served."""
+    """The member's URLs for clients, which are empty if the member has never served."""
 
     @property
     def host(self) -> EtcdHost:
@@ -36,15 +36,21 @@ def _strip_scheme(url: str) -> str:
 
 
 class CannotJoinError(Exception):
-    """The others have a cluster without a place for this member. The text says how to correct that."""
+    """The error that the other hosts' etcd cluster does not accept this host as a member.
+
+    The message says how to correct that.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AdmissionStep:
-    """The next membership change that admits a host without data. If it has none, the host may start."""
+    """The next etcd membership change needed to admit a host without data.
+
+    If no field is set, the host may start.
+    """
 
     member_to_remove: str = ""
-    """The member to remove; empty: none."""
+    """The id of the etcd member to remove first, or "" if there is none."""
     should_add: bool = False
     """Whether to add the host as a new member."""
 
@@ -84,14 +90,14 @@ def plan_admission(
 def find_unconfigured_member(
     members: Iterable[ListedMember], urls: Collection[str], kept_member_ids: Collection[str]
 ) -> ListedMember | None:
-    """Return a member that is at none of the hosts' URLs, and is not among those to keep."""
+    """Return an etcd member that belongs to no configured host and need not be kept, or None."""
     return next((each for each in members if each.member_id not in kept_member_ids and not each.is_at(*urls)), None)
 
 
 def should_remove_member(
     member: ListedMember, hosts: frozenset[str], reports: Mapping[str, HostReport | NoReport]
 ) -> bool:
-    """Return whether a member is to be removed, because its host is not named any more.
+    """Return whether to remove an etcd member whose host is no longer in the configuration.
 
     Args:
         member: one that has another URL than all hosts.
@@ -107,12 +113,14 @@ def should_remove_member(
 
 
 def needs_plain_port(own: ListedMember, members: Collection[ListedMember], url: str) -> bool:
-    """Return whether a member has to listen without TLS for now, because the others have such a URL for it."""
+    """Return whether an etcd member must listen without TLS, because its peers still have its `http:` URL."""
     return len(members) > 1 and own.is_at(url) and url.startswith("https:") and own.peer_urls[0].startswith("http:")
 
 
 def is_next_to_enable_tls(own: ListedMember, members: Iterable[ListedMember], serving_ids: Collection[str]) -> bool:
-    """Return whether a member that listens without TLS changes to TLS now. That restarts it, so one goes at a time.
+    """Return whether it is this etcd member's turn to switch its peer port to TLS.
+
+    The switch restarts the member, so only one switches at a time.
 
     Args:
         own: the member.
@@ -128,14 +136,19 @@ def is_next_to_enable_tls(own: ListedMember, members: Iterable[ListedMember], se
 
 
 def format_initial_cluster(members: Iterable[ListedMember], newcomer: str, name: str) -> str:
-    """Return the cluster as a new member has to name it. The names of others do not count, but must be unique."""
+    """Return the value of `--initial-cluster` for a new etcd member.
+
+    The names of the other members do not matter, but must be unique.
+    """
     return ",".join(
         f"{name if url == newcomer else each.member_id}={url}" for each in members for url in each.peer_urls
     )
 
 
 def find_better_leader(members: Iterable[ListedMember], own_url: str, leaders: Iterable[tuple[str, bool]]) -> str:
-    """Return the member that is to lead etcd instead of this host's; empty: none is better.
+    """Return the id of an etcd member whose host has fewer group leaders than this one, or "" if none has.
+
+    That member is to lead etcd instead of this host's.
 
     If a host is lost with the leader of a group and with that of etcd, the next leader of the group waits for an
     election in etcd, and then for the whole lease.

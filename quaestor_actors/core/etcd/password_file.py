@@ -6,7 +6,10 @@ import codecs
 from typing import Final
 
 MAX_BYTES: Final = 4096
-"""The maximum number of bytes to read. The configuration may name a wrong file, of any size."""
+"""The maximum number of bytes that are read from a password file.
+
+The configuration may name a wrong file, of any size.
+"""
 
 
 def parse_password(content: bytes) -> str:

@@ -18,9 +18,15 @@ WARNING_SHARE: Final = 0.8
 
 DATABASE_FULL_MESSAGE: Final = "refuses all changes, because its database is full"
 MANAGED_ETCD_REMEDY: Final = "delete data, or raise its --quota-backend-bytes"
-"""The remedy for an etcd that quaestor manages: it compacts and defragments that, and clears its alarm."""
+"""The advice for a nearly full etcd that quaestor manages.
+
+quaestor compacts and defragments such an etcd, and clears its alarm.
+"""
 BUILT_IN_REMEDY: Final = "delete data of its shared states"
-"""The remedy for the etcd of the peers daemon, which takes no arguments."""
+"""The advice for a nearly full etcd of the peers daemon, whose quota cannot be raised.
+
+That etcd takes no arguments.
+"""
 EXTERNAL_ETCD_REMEDY: Final = "compact and defragment it, or raise its --quota-backend-bytes"
 DELETE_REMEDY: Final = "if it refuses to delete, use `etcdctl del` (docs/etcd.md#a-full-etcd)"
 """The remedy for an etcd that refuses deletions.
@@ -40,12 +46,12 @@ SPACE_METRICS: Final = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SpaceRules:
-    """What is known about an etcd without asking it."""
+    """The configured facts about an etcd that decide when its database counts as nearly full."""
 
     is_managed: bool = False
     """Whether a cluster or the peers daemon manages the etcd."""
     quota_bytes: int = DEFAULT_QUOTA_BYTES
-    """The quota to assume for an etcd that does not report its own; 0: it has none."""
+    """The quota in bytes to assume for an etcd that does not report its own, or 0 for no quota."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,9 +61,9 @@ class DatabaseSpace:
     size_bytes: int
     """The size of the database file."""
     used_bytes: int
-    """The part of the file that has data or their history."""
+    """The bytes of the database file that hold data or their history."""
     quota_bytes: int
-    """The size of the file at which etcd refuses all changes; 0: there is no quota."""
+    """The file size at which etcd refuses all changes, or 0 if there is no quota."""
     has_alarm: bool
     """Whether etcd refuses all changes, because the file of one of its servers has reached the quota."""
 
@@ -74,13 +80,13 @@ if TYPE_CHECKING:
 
 
 def derive_space_rules(spec: ClusterSpec) -> SpaceRules:
-    """Return the rules for the etcd of a cluster."""
+    """Return the quota of a cluster's etcd and whether it is managed, according to the configuration."""
     agent = find_etcd_agent(spec)
     return SpaceRules(is_managed=manages_etcd(spec), quota_bytes=read_quota({} if agent is None else read_flags(agent)))
 
 
 def read_quota(flags: Mapping[str, str]) -> int:
-    """Return the quota that flags give an etcd; 0: it has none."""
+    """Return the quota in bytes that etcd's flags set, or 0 if it has no quota."""
     try:
         quota = int(flags.get("quota-backend-bytes") or "0", base=0)
     except ValueError:
@@ -91,12 +97,18 @@ def read_quota(flags: Mapping[str, str]) -> int:
 
 
 def is_database_full_error(error: str) -> bool:
-    """Return whether the reason for a failure is a full database. That etcd answers, and renews leases."""
+    """Return whether an error message says that etcd's database is full.
+
+    A full etcd still answers, and renews leases.
+    """
     return DATABASE_FULL_MESSAGE in error
 
 
 def parse_space(received: Mapping[str, object] | None) -> DatabaseSpace | None:
-    """Return the space in an answer of the peers daemon, which may have more fields in a later version."""
+    """Parse the size and quota of etcd's database from an answer of the peers daemon.
+
+    The answer of a later version may have more fields.
+    """
     if received is None:
         return None
     document = cast("DatabaseSpaceJson", received)
@@ -109,7 +121,7 @@ def parse_space(received: Mapping[str, object] | None) -> DatabaseSpace | None:
 
 
 def compute_quota_usage(space: DatabaseSpace, *, is_managed: bool) -> float:
-    """Return the share of the quota that counts as taken.
+    """Return the fraction of etcd's quota that counts as used.
 
     Free space in the file does not count if quaestor defragments it, or if most of the file is free.
     """
@@ -118,7 +130,7 @@ def compute_quota_usage(space: DatabaseSpace, *, is_managed: bool) -> float:
 
 
 def describe_shortage(space: DatabaseSpace, *, is_managed: bool) -> tuple[str, str] | None:
-    """Return the warning and its remedy; None: there is enough space."""
+    """Return a warning and its remedy if etcd's database is nearly full, else None."""
     if not space.has_alarm and compute_quota_usage(space, is_managed=is_managed) < WARNING_SHARE:
         return None
     state = "is full, and it refuses all changes" if space.has_alarm else "is nearly full"
@@ -133,7 +145,7 @@ def describe_shortage(space: DatabaseSpace, *, is_managed: bool) -> tuple[str, s
 
 
 def describe_built_in_shortage(space: DatabaseSpace | None) -> tuple[str, str] | None:
-    """Return the warning and its remedy for the peers daemon's etcd; None: there is enough space."""
+    """Return a warning and its remedy if the peers daemon's etcd is nearly full, else None."""
     shortage = None if space is None else describe_shortage(space, is_managed=True)
     return None if shortage is None else (shortage[0], BUILT_IN_REMEDY)
 

@@ -15,7 +15,10 @@ from quaestor_actors.core.etcd.space import DEFAULT_QUOTA_BYTES
 MAX_HISTORY_REVISIONS: Final = 10_000
 """The maximum number of changes in the history."""
 MAX_HISTORY_BYTES: Final = 32_000_000
-"""The size at which the whole history is compacted. etcd reports only the total size, not each change's."""
+"""The size in bytes of etcd's history at which all of it is compacted.
+
+etcd reports only the total size, not that of each change.
+"""
 COMPACTION_BATCH: Final = 50
 """The number of changes that are compacted at once.
 
@@ -29,25 +32,37 @@ SNAPSHOT_ENTRIES: Final = 500
 With its own default of 100,000, large values fill memory and disk.
 """
 IN_MEMORY_LOG_ENTRIES: Final = 5_000 + SNAPSHOT_ENTRIES
-"""The number of log entries that etcd holds in memory, whatever their size. Before 3.6 no flag changes the 5,000."""
+"""The number of log entries that etcd holds in memory, whatever their size.
+
+Before 3.6 no flag changes the 5,000.
+"""
 LOG_FLUSH_THRESHOLD_BYTES: Final = 64_000_000
-"""The bytes written in few log entries from which empty entries have to push them out of memory."""
+"""The number of written bytes after which large log entries are flushed out of etcd's memory.
+
+If the bytes are in few entries, empty entries are written to push those out.
+"""
 
 CHECK_INTERVAL_S: Final = 2.0
 BUSY_CHECK_INTERVAL_S: Final = 0.2
-"""The interval between two checks while the database grows fast."""
+"""The seconds between two checks of etcd's database while it grows fast."""
 DEFRAGMENT_INTERVAL_S: Final = 600.0
-"""The interval at which the leader, which knows only its own file, has the others check theirs."""
+"""The seconds after which etcd's leader asks all members to defragment their files if needed.
+
+The leader knows only its own file.
+"""
 DEFRAGMENT_ATTEMPTS_IF_FULL: Final = 2
-"""How often a full database is defragmented before a change. The first time, the compaction may still be running."""
+"""The number of times that a full database is defragmented while nothing is written to it.
+
+The first time, the compaction may still be running.
+"""
 _USABLE_QUOTA_FRACTION: Final = 0.95
 _CROWDED_QUOTA_FRACTION: Final = 0.6
-"""The fraction of the quota above which the file may be defragmented without a quiet moment."""
+"""The fraction of the quota above which etcd's file may be defragmented even during writes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EtcdStatus:
-    """The state of one server."""
+    """The status that one etcd server reports."""
 
     member_id: str
     """The server's member id, in the form that etcdctl uses."""
@@ -62,39 +77,48 @@ class EtcdStatus:
     is_full: bool = False
     """Whether the space alarm is on. etcd refuses all changes then."""
     is_damaged: bool = False
-    """Whether etcd has found that the data of its servers differ. It refuses all changes then, too."""
+    """Whether etcd has found that the data of its servers differ, and so refuses all changes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UpkeepRules:
-    """The limits of one etcd."""
+    """The settings that control when an etcd is compacted and defragmented."""
 
     quota_bytes: int = DEFAULT_QUOTA_BYTES
     has_own_retention: bool = False
-    """Whether the user has chosen the history's length. It is then compacted only to keep etcd from filling up."""
+    """Whether the user has configured how much history etcd keeps.
+
+    The history is then compacted only to keep etcd from filling up.
+    """
     is_attended: bool = False
-    """Whether etcd neither saves its database nor limits its history by itself: see `list_workaround_arguments`."""
+    """Whether the peers daemon, and not etcd itself, triggers database saves and compactions.
+
+    See `list_workaround_arguments`.
+    """
 
     @property
     def history_bytes(self) -> int:
-        """How large the history may become."""
+        """The maximum size of etcd's history in bytes before it is compacted."""
         return self.quota_bytes // 2 if self.has_own_retention else min(MAX_HISTORY_BYTES, self.quota_bytes // 8)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UpkeepState:
-    """What the leader of etcd remembers between two checks."""
+    """The state that etcd's leader keeps between two maintenance checks."""
 
     last_status: EtcdStatus
     compacted_revision: int = 0
     """The revision at which the history begins."""
     values_bytes: int | None = 0
-    """The size without history, or less; None: the history was just compacted, and the next check measures it."""
+    """A lower bound of the database's size without history, or None right after a compaction.
+
+    The next check then measures it.
+    """
     written_bytes: int = 0
     written_since_index: int = 0
-    """The log index since which about `written_bytes` were written."""
+    """The index of etcd's log at which the counting of `written_bytes` began."""
     next_defragment_at: float = 0.0
-    """When all members check their files next."""
+    """The time at which all etcd members next check whether to defragment their files."""
     attempts_while_full: int = 0
 
 
@@ -105,7 +129,10 @@ class UpkeepActions:
     compactions: tuple[int, ...] = ()
     """The revisions before which the history is compacted, one after the other."""
     should_flush_log: bool = False
-    """Whether to write `IN_MEMORY_LOG_ENTRIES` empty entries."""
+    """Whether to write empty log entries that push large ones out of etcd's memory.
+
+    Their number is `IN_MEMORY_LOG_ENTRIES`.
+    """
     should_defragment: bool = False
     """Whether each member defragments its file, if it needs to."""
     is_quiet: bool = False
@@ -114,7 +141,7 @@ class UpkeepActions:
 
 
 def list_auto_compaction_arguments(user_flags: Collection[str]) -> tuple[str, ...]:
-    """Return the arguments with which etcd limits its history by itself; none if a user has flags for that."""
+    """Return the arguments that turn on etcd's auto-compaction, or none if the user has set such flags."""
     flags = {"auto-compaction-mode": "revision", "auto-compaction-retention": str(MAX_HISTORY_REVISIONS)}
     return () if flags.keys() & user_flags else tuple(f"--{flag}={value}" for flag, value in flags.items())
 
@@ -122,7 +149,7 @@ def list_auto_compaction_arguments(user_flags: Collection[str]) -> tuple[str, ..
 def decide_upkeep(
     state: UpkeepState, status: EtcdStatus, now: float, rules: UpkeepRules
 ) -> tuple[UpkeepState, UpkeepActions]:
-    """Return the next state of the leader, and what it does, after a check of its server."""
+    """Decide which maintenance etcd's leader performs now, and return it with the next state."""
     is_quiet = status.revision == state.last_status.revision
     values_bytes = status.used_bytes if state.values_bytes is None else min(state.values_bytes, status.used_bytes)
     growth = status.used_bytes - values_bytes
@@ -169,12 +196,18 @@ def decide_upkeep(
 
 
 def _compute_harmless_growth(rules: UpkeepRules) -> int:
-    """Return the growth between two checks that does not fill the history soon."""
+    """Return the database growth between two checks above which etcd is checked more often.
+
+    Less growth does not fill the history soon.
+    """
     return rules.history_bytes // 32
 
 
 def _plan_compactions(state: UpkeepState, revision: int, rules: UpkeepRules, *, is_whole: bool) -> tuple[int, ...]:
-    """Return the revisions to compact at. An attended etcd gets one after any change, so that it saves its file."""
+    """Return the revisions at which to compact etcd's history now.
+
+    If the peers daemon triggers the saves, etcd is compacted after any change, so that it saves its file.
+    """
     if not rules.is_attended:
         return (revision,) if is_whole else ()
     if not is_whole and revision <= max(state.last_status.revision, state.compacted_revision):
@@ -199,13 +232,16 @@ def needs_defragmentation(status: EtcdStatus, rules: UpkeepRules, *, is_quiet: b
 
 
 def may_skip_member(status: EtcdStatus, *, is_quiet: bool, is_running: bool) -> bool:
-    """Return whether the next member may defragment its file, although one has not said that it is done.
+    """Return whether defragmentation may move on from an etcd member that has not reported finishing.
 
-    One that runs may still be at work. If it is lost, a second one that pauses stops etcd: so would a full file.
+    A member that runs may still be at work. If it is lost, a second one that pauses stops etcd: so would a full file.
     """
     return not is_running and (status.is_full or not is_quiet)
 
 
 def has_free_space(status: EtcdStatus, rules: UpkeepRules) -> bool:
-    """Return whether a server can take changes for a while. etcd compares the quota with the size of the file."""
+    """Return whether an etcd server's file is far enough below its quota to accept writes for a while.
+
+    etcd compares the quota with the size of the file.
+    """
     return status.size_bytes < _USABLE_QUOTA_FRACTION * rules.quota_bytes

@@ -9,7 +9,7 @@ Hosts and agents are both *items* with a count: a listed host has 1, and an agen
 - A host lowers only a count that it has had itself.
 - A first declaration lowers nothing, and raises nothing that a change has set.
 - A declaration that some host has left behind is an old one, as after a rollback. It takes nothing from other hosts.
-- A count that no listed host has gives way to their highest. So hosts with the same configuration get exactly that.
+- A count that no listed host has is replaced by their highest. So hosts with the same configuration get exactly that.
 """
 
 from __future__ import annotations
@@ -24,38 +24,41 @@ from quaestor_actors.core.spec import Floating, Slot
 _HOST_PREFIX, _AGENT_PREFIX = "hosts/", "agents/"
 
 _MAX_EARLIER_DECLARATIONS = 10
-"""How many earlier declarations of a host are recognised."""
+"""The number of a host's earlier configurations that are remembered, to recognise a rollback."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostDeclaration:
-    """The part of one host's configuration that concerns the other hosts."""
+    """The hosts and floating agents that one host's configuration lists."""
 
     hosts: frozenset[str]
     floating_agents: frozenset[Floating]
 
     @property
     def counts(self) -> dict[str, int]:
-        """The count of each item."""
+        """The declared hosts and floating agents as one mapping: 1 per host, the member count per agent."""
         return {_HOST_PREFIX + host: 1 for host in self.hosts} | {
             _AGENT_PREFIX + each.agent: each.count for each in self.floating_agents
         }
 
     @property
     def slots(self) -> frozenset[Slot]:
-        """The floating members."""
+        """The members of all floating agents that the host's configuration lists."""
         return frozenset(slot for agent in self.floating_agents for slot in agent.slots)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostRecord:
-    """What a host has declared. It stays while the host is away."""
+    """The stored record of the hosts and floating agents that one host has declared.
+
+    It stays while the host is offline.
+    """
 
     declaration: HostDeclaration
     dropped_slots: frozenset[Slot] = frozenset()
     """The members that the host's last change has removed from its configuration."""
     earlier_digests: tuple[str, ...] = ()
-    """Digests of the declarations that led to this one, the oldest first."""
+    """The digests of the host's earlier declarations that led to the current one, the oldest first."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,32 +66,44 @@ class Agreement:
     """The hosts and floating members of a cluster. Treat mappings as read-only."""
 
     counts: Mapping[str, int] = field(default_factory=dict)
-    """The count of each item. Items with the count 0 are left out."""
+    """The agreed hosts and floating agents as one mapping: 1 per host, the member count per agent.
+
+    Items with the count 0 are left out.
+    """
     changed_items: frozenset[str] = frozenset()
-    """The items whose counts come from a change, and not from a first declaration. Removed items stay here."""
+    """The hosts and agents whose agreed count was set by a configuration change.
+
+    The counts of the others come from a first declaration. Removed items stay here.
+    """
     records: Mapping[str, HostRecord] = field(default_factory=dict)
-    """The record of each host. A host of version 0.2 has none."""
+    """The record of what each host's configuration has declared, by host.
+
+    A host of version 0.2 has none.
+    """
 
     @property
     def hosts(self) -> frozenset[str]:
-        """The listed hosts."""
+        """The names of the hosts that belong to the cluster according to the agreement."""
         return frozenset(item.removeprefix(_HOST_PREFIX) for item in self.counts if item.startswith(_HOST_PREFIX))
 
     @property
     def declarations(self) -> dict[str, HostDeclaration]:
-        """The declarations of the listed hosts, by host."""
+        """The hosts and floating agents that each agreed host's configuration declares, by host."""
         return {host: self.records[host].declaration for host in sorted(self.hosts & self.records.keys())}
 
     def has_member(self, slot: Slot) -> bool:
-        """Return whether the hosts have agreed on a member."""
+        """Return whether a floating member belongs to the cluster according to the agreement."""
         return slot.number <= self.counts.get(_AGENT_PREFIX + slot.agent, 0)
 
     def is_changed(self, agent: str) -> bool:
-        """Return whether a change has set an agent's count."""
+        """Return whether a floating agent's agreed member count was set by a configuration change."""
         return _AGENT_PREFIX + agent in self.changed_items
 
     def is_removed(self, slot: Slot) -> bool:
-        """Return whether a member is known to be unwanted: a host that has declared nothing may have made it."""
+        """Return whether a floating member is known to have been removed from the cluster.
+
+        A member that is not in the agreement may still belong to a host that has declared nothing.
+        """
         is_known = self.is_changed(slot.agent) or self.hosts <= self.records.keys()
         return is_known and not self.has_member(slot)
 
@@ -96,7 +111,9 @@ class Agreement:
 def apply_declaration(
     agreement: Agreement, host: str, own: HostDeclaration, online_hosts: AbstractSet[str]
 ) -> Agreement:
-    """Return the agreement after a host has declared its configuration; the same object if nothing changes.
+    """Return the agreement, updated with the hosts and floating agents that one host has configured.
+
+    It is the same object if nothing changes.
 
     Args:
         agreement: the agreement so far.
@@ -168,7 +185,10 @@ def _apply_changed_declaration(
 
 
 def _reconcile_count(agreement: Agreement, item: str) -> Agreement:
-    """Replace a count that no listed host has. A host's vote for itself counts only if a change has listed it."""
+    """Replace an agreed count that no host's configuration has by the highest configured one.
+
+    A host's vote for itself counts only if a change has listed it.
+    """
     is_changed = item in agreement.changed_items
     voters = (each for name, each in agreement.declarations.items() if is_changed or item != _HOST_PREFIX + name)
     counts = {each.counts.get(item, 0) for each in voters}
@@ -192,7 +212,9 @@ def _compute_digest(declared: HostDeclaration) -> str:
 
 
 def list_floating_agents(agreement: Agreement, own: Iterable[Floating], placed_slots: Iterable[Slot]) -> list[Floating]:
-    """Return the agents to place: the agreed ones, and those with a place that are not known to be removed.
+    """Return the floating agents whose members the coordinator has to place on hosts.
+
+    They are the agreed agents, and those with placed members that are not known to be removed.
 
     `spread` and `prefer` are those of `own`, or else of another host that has the agent.
     """

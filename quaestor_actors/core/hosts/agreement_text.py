@@ -1,4 +1,4 @@
-"""The agreement of a cluster's hosts as the JSON that the store has."""
+"""Converts the agreement of a cluster's hosts to and from the JSON that is stored in etcd."""
 
 from __future__ import annotations
 

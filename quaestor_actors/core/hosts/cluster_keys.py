@@ -1,4 +1,4 @@
-"""The keys in the store by which the hosts of one cluster coordinate.
+"""The etcd keys through which the hosts of one cluster coordinate.
 
     quaestor/clusters/{cluster}/hosts/{host}             the host is present; under its lease
     quaestor/clusters/{cluster}/coordinator              the host that coordinates; under its lease
@@ -27,12 +27,12 @@ _MEMBER_NUMBER_PATTERN = re.compile("[1-9][0-9]{0,8}")
 
 
 def build_cluster_prefix(cluster: str) -> str:
-    """Return the beginning of all keys of a cluster."""
+    """Return the prefix of all etcd keys of a cluster."""
     return f"quaestor/clusters/{escape_key_part(cluster)}/"
 
 
 def build_coordinator_key(cluster: str) -> str:
-    """Return the key of the coordinator."""
+    """Return the etcd key that names the cluster's coordinator."""
     return f"{build_cluster_prefix(cluster)}coordinator"
 
 
@@ -47,12 +47,12 @@ def build_host_key(cluster: str, host: str) -> str:
 
 
 def build_slot_key(cluster: str, slot: Slot) -> str:
-    """Return the key that names the host on which a member is placed."""
+    """Return the etcd key that names the host on which a floating member is placed."""
     return f"{build_cluster_prefix(cluster)}slots/{_format_slot_path(slot)}"
 
 
 def build_claim_key(cluster: str, slot: Slot) -> str:
-    """Return the key of the claim on a member."""
+    """Return the etcd key with which a host claims a floating member before running it."""
     return f"{build_cluster_prefix(cluster)}claims/{_format_slot_path(slot)}"
 
 
@@ -77,7 +77,7 @@ def to_fencing_token(entries: Mapping[str, KeyValue], cluster: str, revision: in
 
 
 def require_unchanged(entries: Mapping[str, KeyValue], key: str) -> Condition:
-    """Return the condition that a key is still as in `entries`, or still missing."""
+    """Return the transaction condition that a key is still as in `entries`, or still missing."""
     found = entries.get(key)
     return HasRevision(key=key, mod_revision=0 if found is None else found.mod_revision)
 
@@ -89,19 +89,19 @@ def parse_host_key(cluster: str, key: str) -> str | None:
 
 
 def parse_slot_key(cluster: str, key: str) -> Slot | None:
-    """Return the member that a key of `build_slot_key` names, or None for other keys."""
+    """Return the floating member that a placement key refers to, or None for other keys."""
     slot = parse_slot(key)
     return slot if slot is not None and key == build_slot_key(cluster, slot) else None
 
 
 def parse_claim_key(cluster: str, key: str) -> Slot | None:
-    """Return the member that a key claims, or None for other keys."""
+    """Return the floating member that a claim key refers to, or None for other keys."""
     slot = parse_slot(key)
     return slot if slot is not None and key == build_claim_key(cluster, slot) else None
 
 
 def parse_job_record_key(cluster: str, key: str) -> Slot | None:
-    """Return the job whose record a key has, or None for other keys."""
+    """Return the floating job that a job record key refers to, or None for other keys."""
     slot = parse_slot(key)
     return slot if slot is not None and key == build_job_record_key(cluster, slot) else None
 
@@ -111,7 +111,7 @@ def _format_slot_path(slot: Slot) -> str:
 
 
 def parse_slot(key: str) -> Slot | None:
-    """Return the member that the end of any key names, or None."""
+    """Return the floating member named by the last two parts of an etcd key, or None."""
     path, _, number = key.rpartition("/")
     agent = path.rpartition("/")[2]
     return Slot(unescape_key_part(agent), int(number)) if agent and _MEMBER_NUMBER_PATTERN.fullmatch(number) else None

@@ -1,4 +1,4 @@
-"""Coordinates the hosts of a cluster: which are present, which one coordinates, and which floating members run here.
+"""Coordinates a cluster's hosts through etcd: presence, the coordinator, and floating members.
 
 Each host holds one lease. Under it are three kinds of keys:
 
@@ -65,7 +65,7 @@ _MAX_RECORDS_PER_CHANGE = MAX_OPERATIONS // 3
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CoordinationRules:
-    """Settings of a host. Times are seconds."""
+    """The settings with which a host takes part in coordination, with times in seconds."""
 
     cluster: str
     host: str
@@ -74,7 +74,10 @@ class CoordinationRules:
     """All hosts, in the order of the configuration."""
     floating_agents: tuple[Floating, ...] = ()
     ttl_s: float = 10.0
-    """The lifetime of the host's lease. Other hosts take over its members that long after it was lost."""
+    """The lifetime of the host's lease in seconds.
+
+    Other hosts take over its members that long after it was lost.
+    """
     refresh_s: float = 1.0
     """The interval at which the lease is renewed."""
 
@@ -93,48 +96,60 @@ class CoordinationState:
 
     follower: KeyFollower = field(default_factory=KeyFollower)
     entries: Mapping[str, KeyValue] = field(default_factory=dict)
-    """All keys of the cluster."""
+    """This host's copy of all the cluster's etcd entries, by key."""
 
     pending_change: int | None = None
-    """The number of the store change that is in flight; None: there is none."""
+    """The number of the etcd write that is in flight, or None if there is none."""
     last_change: int = 0
     next_change_at: float = 0.0
-    """The earliest time of the next store change, after a failure."""
+    """The earliest time at which the next etcd write may be sent after a failed one."""
 
     awaited_revision: int = 0
-    """The revision of our last change since the list. Until the watch has delivered it, nothing else is changed."""
+    """The etcd revision of this host's last write since it listed the keys.
+
+    Until the watch has delivered that revision, the host writes nothing else.
+    """
 
     granted_tokens: Mapping[Slot, int] = field(default_factory=dict)
-    """Members that may run on this host, each with its fencing token; the token grows with each move."""
+    """The fencing token of each floating member that may run on this host.
+
+    The token grows with each move.
+    """
     grant_number: int = 0
-    """The number of the last grant; it is greater than those of all predecessors."""
+    """The sequence number of the last `Grant`, which tells the agents which floating members may run.
+
+    It is greater than the numbers of all predecessors.
+    """
     has_granted: bool = False
-    """Whether this state has sent a grant yet, be it an empty one."""
+    """Whether the agents were told at least once which floating members may run here, even if none may."""
     running_slots: frozenset[Slot] | None = None
-    """Members with a process on this host, or about to get one; None: unknown."""
+    """The floating members that have or are about to get a process on this host, or None if unknown."""
     applied_grant: int = 0
-    """The number of the grant that `running_slots` results from."""
+    """The number of the last `Grant` of floating members that the agents have applied.
+
+    `running_slots` results from it.
+    """
     records: Mapping[Slot, JobRecord] = field(default_factory=dict)
-    """The records that the store should have of this host's floating jobs."""
+    """The records of this host's floating jobs, as they should be written to etcd."""
     steps: StepNeeds = field(default_factory=StepNeeds)
     seen_step_requests: SeenStepRequests = field(default_factory=dict)
     is_leaving: bool = False
-    """Whether the host is about to stop: it claims nothing more and does not coordinate."""
+    """Whether the host is about to stop, so that it claims no more members and does not coordinate."""
 
     @property
     def term(self) -> LeaseTerm | None:
-        """The host's lease."""
+        """The host's etcd lease and the time at which it ends, or None if it has no lease."""
         lease = self.follower.lease
         return None if lease is None else LeaseTerm(lease=lease.number, ends_at=lease.ends_at)
 
     @property
     def is_current(self) -> bool:
-        """Whether `entries` has the store's content, except for changes that the watch has yet to deliver."""
+        """Whether the local copy of the etcd keys is up to date, apart from changes still in the watch."""
         return self.follower.is_current
 
     @property
     def store_error(self) -> str | None:
-        """Why the store cannot be used now; None: it can."""
+        """The reason why etcd cannot be used now, or None if it can."""
         return None if self.follower.outage is None else self.follower.outage.reason
 
 
@@ -146,7 +161,7 @@ Event = follower.FollowerEvent | StoreChanged | ChangeFailed | RunningSlotsChang
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KillSlots:
-    """Kill the processes of these members at once: other hosts may run them from now on."""
+    """The effect that kills floating members at once, because other hosts may run them from now on."""
 
     slots: frozenset[Slot]
     reason: str
@@ -161,7 +176,7 @@ Transition = tuple[CoordinationState, list[Effect]]
 def create_state(
     *, now: float, term: LeaseTerm | None = None, granted_tokens: dict[Slot, int] | None = None
 ) -> CoordinationState:
-    """Return the initial state.
+    """Return the initial coordination state of a host.
 
     Args:
         now: seconds.
@@ -178,7 +193,7 @@ def create_state(
 
 
 def decide(state: CoordinationState, event: Event, now: float, rules: CoordinationRules) -> Transition:
-    """Return the next state, and the effects to perform."""
+    """Apply an event to the coordination state, and return the next state and the effects to perform."""
     state = _handle_event(state, event, now, rules)
     if state.is_current and (state.steps.requests or state.seen_step_requests):
         state = replace(
@@ -194,7 +209,10 @@ def decide(state: CoordinationState, event: Event, now: float, rules: Coordinati
 
 
 def find_next_deadline(state: CoordinationState, now: float, rules: CoordinationRules) -> float | None:
-    """Return when the next ClockAdvanced is due, after a decision at `now`; None: only events change anything."""
+    """Return the time at which the next `ClockAdvanced` event is due, or None if no timer is needed.
+
+    Call this after a decision at `now`.
+    """
     times = follower.list_deadlines(state.follower, _select_lease_rules(state, rules))
     if state.pending_change is None:
         times.append(state.next_change_at)
@@ -209,7 +227,7 @@ def may_run_claimed_members(state: CoordinationState, now: float, rules: Coordin
 
 
 def find_coordinator(state: CoordinationState, rules: CoordinationRules) -> str | None:
-    """Return the host that coordinates; None: none does, or it is unknown."""
+    """Return the name of the coordinator host, or None if there is none or it is unknown."""
     found = state.entries.get(cluster_keys.build_coordinator_key(rules.cluster))
     return None if found is None else found.value
 
@@ -227,7 +245,7 @@ def _find_own_claims(state: CoordinationState, rules: CoordinationRules) -> dict
 
 
 def read_stored_records(state: CoordinationState, rules: CoordinationRules) -> dict[Slot, JobRecord] | None:
-    """Return the records of the members that this host has claimed; None: they are not known now.
+    """Return etcd's job records of the members that this host has claimed, or None if not known now.
 
     The watch delivers changes in their order. So a host that knows its claim knows everything that the host before it
     has written, and that host can write nothing more.
@@ -242,7 +260,7 @@ def read_stored_records(state: CoordinationState, rules: CoordinationRules) -> d
 
 
 def answer_steps(state: CoordinationState, rules: CoordinationRules) -> dict[Slot, StepAnswer] | None:
-    """Return what the store says about the steps that this host needs; None: that is not known now."""
+    """Return etcd's result for each floating one-off step that this host needs, or None if not known now."""
     if not state.is_current:
         return None
     keys = _build_step_keys(state, rules)
@@ -257,7 +275,7 @@ def _build_step_keys(state: CoordinationState, rules: CoordinationRules) -> Step
 
 
 def build_role_keys(state: CoordinationState, rules: CoordinationRules) -> RoleKeys:
-    """Return what this host knows of the hosts, and of their agreement."""
+    """Return the planner of this host's presence and placement writes, based on the current etcd keys."""
     return RoleKeys(
         entries=state.entries,
         cluster=rules.cluster,
@@ -279,7 +297,10 @@ def _is_placed_here(state: CoordinationState, slot: Slot, rules: CoordinationRul
 
 
 def _should_run_here(state: CoordinationState, slot: Slot, token: int, rules: CoordinationRules) -> bool:
-    """Return whether a member that this host has claimed should run: it is placed here, or its run is not over."""
+    """Return whether a claimed member should run on this host.
+
+    It should if it is placed here, or is a one-off step whose run is not over.
+    """
     if not _may_participate(state, rules):
         return False
     if _build_step_keys(state, rules).find_digest(slot, token) is None:
@@ -364,7 +385,10 @@ def _forget_own_claims(state: CoordinationState, rules: CoordinationRules) -> Co
 
 
 def _update_grant(state: CoordinationState, now: float, rules: CoordinationRules) -> Transition:
-    """Grant the members that this host may run now, and kill those that it lost without having released them."""
+    """Allow the floating members that this host may run now, and kill those whose claims it has lost.
+
+    A claim is lost if it is gone without having been released.
+    """
     if not may_run_claimed_members(state, now, rules):
         slots_to_kill = frozenset(state.granted_tokens) | (state.running_slots or frozenset())
         reason = "the host's lease is lost" if state.term is None else "the host's lease could not be kept alive"
@@ -423,7 +447,7 @@ def _plan_requests(state: CoordinationState, now: float, rules: CoordinationRule
 
 
 def _select_lease_rules(state: CoordinationState, rules: CoordinationRules) -> CoordinationRules | None:
-    """Return the rules for the lease; None: the host leaves, and needs no new one."""
+    """Return the settings for keeping the lease, or None if the host is leaving and needs no new lease."""
     return None if state.is_leaving and state.term is None else rules
 
 
@@ -439,7 +463,7 @@ def _has_left(state: CoordinationState, rules: CoordinationRules) -> bool:
 def _plan_store_change(
     state: CoordinationState, now: float, rules: CoordinationRules
 ) -> tuple[CoordinationState, list[ChangeStore]]:
-    """Return the state, and the next change of the store, if one is due and possible.
+    """Return the new state and the next write to etcd, if one is due and possible.
 
     There is one change at a time. It is made only if the facts that it was decided on still hold.
     """
@@ -485,7 +509,10 @@ def _plan_claim(state: CoordinationState, term: LeaseTerm, rules: CoordinationRu
 
 
 def _plan_record_writes(state: CoordinationState, rules: CoordinationRules) -> ConditionalWrite | None:
-    """Write the records of floating jobs, each on the condition that the claim with its fencing token still holds."""
+    """Return the etcd write that updates the records of this host's floating jobs, or None.
+
+    Each record is written on the condition that the claim with its fencing token still holds.
+    """
     stored = (read_stored_records(state, rules) if state.records else None) or {}
     operations: list[Operation] = []
     conditions: list[Condition] = []
@@ -505,7 +532,7 @@ def _plan_record_writes(state: CoordinationState, rules: CoordinationRules) -> C
 
 
 def _plan_claim_release(state: CoordinationState, rules: CoordinationRules) -> ConditionalWrite | None:
-    """Release the claims on members that are placed elsewhere and have stopped here."""
+    """Return the etcd write that releases the claims on members that have moved away and stopped here."""
     if state.running_slots is None or state.applied_grant < state.grant_number:
         return None
     claims = _find_own_claims(state, rules)

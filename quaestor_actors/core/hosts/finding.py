@@ -1,4 +1,4 @@
-"""Finding a user's actor by its name: its state on one host, and the choice among several hosts."""
+"""Finds a user's actor by its name, on one host or among several hosts."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ _MAX_LISTED_NAMES = 8
 
 
 class ActorProblem(StrEnum):
-    """Why an actor gets no messages."""
+    """The reason why an actor cannot receive messages."""
 
     UNKNOWN = "unknown"
     """There is no such actor."""
     LOST = "lost"
     """The actor's host is lost."""
     AWAY = "away"
-    """The actor is starting, or its host does not answer; this may pass."""
+    """The actor is temporarily unavailable, because it is starting or its host does not answer."""
     ENDED = "ended"
-    """The actor was given up, or has done its work; this does not pass by itself."""
+    """The actor is permanently unavailable, because it was given up or has done its work."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,13 +33,13 @@ class ActorAvailability(WireMessage):
     """Whether an actor can receive messages, and if not, why."""
 
     trouble: ActorProblem | None = None
-    """Why the actor gets no messages; None: it works."""
+    """The reason why the actor cannot receive messages, or None if it can."""
     reason: str = ""
     """A readable explanation of the problem."""
 
 
 def check_actor_availability(name: str, child: ChildActor | None, known_names: Iterable[str]) -> ActorAvailability:
-    """Return whether an actor works, as its own root knows it.
+    """Return whether an actor can receive messages, according to the root actor of its own host.
 
     Args:
         name: the name of the actor, with its host if there are several.
@@ -67,7 +67,7 @@ def check_actor_availability(name: str, child: ChildActor | None, known_names: I
 
 
 def find_actor_on_host(host: KnownHost, answer: ActorAvailability | None) -> ActorAvailability:
-    """Return whether an actor works on a given host.
+    """Return whether an actor on another host can receive messages, from that host's answer or silence.
 
     Args:
         host: the other host, as this one knows it.
@@ -82,7 +82,9 @@ def find_actor_on_host(host: KnownHost, answer: ActorAvailability | None) -> Act
 def find_actor_on_any_host(
     name: str, hosts: Iterable[KnownHost], answers: Mapping[str, ActorAvailability]
 ) -> tuple[str, ActorAvailability]:
-    """Return the first host on which an actor works; if there is none, no host, and the reason.
+    """Return the first host on which an actor can receive messages, and the actor's availability.
+
+    If there is no such host, the name is empty, and the availability has the reason.
 
     Args:
         name: the name of the actor.

@@ -1,4 +1,7 @@
-"""Applies the host's grant to the specifications of its agents, and sees whether the agents have applied it."""
+"""Restricts the agents' specifications to the floating members that may run on this host.
+
+It also checks whether the agents have applied that grant.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ def _apply_grant_to_agent(agent: AgentSpec, slots: Mapping[Slot, int]) -> AgentS
 
 
 def build_reconfigured_event(agent: AgentSpec) -> MembersReconfigured:
-    """Return the event by which an agent's group learns of a new specification, without a trial."""
+    """Return the event that gives an agent a new specification without a trial."""
     ports = {name: agent.ports[number - 1] for name, number in agent.members.items()} if agent.ports else {}
     event = MembersReconfigured(configured_fingerprints=compute_fingerprints(agent), ports=ports)
     if agent.floating is None or agent.step_digest:
@@ -39,13 +42,13 @@ def build_reconfigured_event(agent: AgentSpec) -> MembersReconfigured:
 
 
 def parse_slots(members: Iterable[str], agents: AbstractSet[str]) -> frozenset[Slot]:
-    """Return the slots of members, by their names. Members of agents other than `agents` are left out."""
+    """Parse member names into `Slot` objects, leaving out the members of agents other than `agents`."""
     named = map(MemberName.parse, members)
     return frozenset(Slot(name.agent, name.number) for name in named if name.agent in agents)
 
 
 def find_last_applied_grant(grant: int, agents: Iterable[str], applied_grants: Mapping[str, int]) -> int:
-    """Return the number of the last grant that all agents have applied.
+    """Return the number of the last `Grant` of floating members that all agents have applied.
 
     Args:
         grant: the number of the current grant.

@@ -1,4 +1,4 @@
-"""A floating one-off step on one host: its member starts only under a claim, or takes the result of another host.
+"""Runs a floating one-off step on this host under a claim, or uses the result of another host.
 
 Every host has the member, and `core.agent.one_off` treats it like that of any other step. Only its start differs: it
 waits until `core.hosts.step_claims` has answered.
@@ -32,11 +32,11 @@ class FloatingStep:
     """The state of a floating one-off step on this host."""
 
     request: StepRequest | None = None
-    """The request for which the step's member waits; None: it does not wait."""
+    """The pending request for a run of the step, or None if its member does not wait for one."""
     token: int | None = None
-    """The fencing token of the run on this host; None: there is none."""
+    """The fencing token of the step's run on this host, or None if it does not run here."""
     result: StepResult | None = None
-    """The result of the run under the last claim."""
+    """The result of the step's last run on this host."""
     is_forced: bool = False
     """Whether an operator has started the member although it had completed."""
 
@@ -44,7 +44,10 @@ class FloatingStep:
 def decide_start(
     step: FloatingStep, permit: StepPermit, *, incarnation: int, digest: str, previous_digest: str
 ) -> tuple[FloatingStep, Fact | None]:
-    """Return the step, and the fact that replaces a start of its member; None: the process starts with the token.
+    """Decide whether a floating one-off step starts its process here, waits, or uses another host's result.
+
+    Return the step's new state, and the fact to report instead of a start. The fact is None if the process starts, with
+    the step's token.
 
     Args:
         step: the step so far.
@@ -74,7 +77,10 @@ def decide_start(
 def apply_events(
     step: FloatingStep, member: SupervisedMember, events: Iterable[Event], now: float, rules: MemberRules
 ) -> FloatingStep:
-    """Return the step after events; `member` is as it was before them."""
+    """Return the state of a floating one-off step after its agent's events.
+
+    `member` is as it was before the events.
+    """
     for event in events:
         match event:
             case RestartMember() | RestartRolling() | MemberFactReported(fact=StartRequested()) if member.completed:
@@ -99,7 +105,10 @@ def _judge_run(token: int, before: SupervisedMember, ended: SupervisedMember, ru
 
 
 def drop_unused_claim(step: FloatingStep, permit: StepPermit, member: SupervisedMember | None) -> FloatingStep:
-    """Return the step without a request or a claim that its member has no use for. Call this after all starts."""
+    """Return the step's state without a pending request or claim that its member no longer needs.
+
+    Call this after all starts.
+    """
     waits = member is not None and member.state is MemberState.STARTING and member.process is None
     if step.request is not None and not waits:
         step = replace(step, request=None, is_forced=False)

@@ -15,16 +15,21 @@ from quaestor_actors.core.spec import Slot
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeaseTerm:
-    """The time for which the lease entitles the host to run floating members."""
+    """A host's etcd lease, and the time until which it allows the host to run floating members."""
 
     lease: int
     ends_at: float
-    """When the lease ends, by this host's clock since boot. To be safe, it counts from before the request."""
+    """The time at which the lease ends, by this host's clock since boot.
+
+    To be safe, it is counted from before the request.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Grant:
-    """Allow exactly these floating members to run here. The agents stop all others in order.
+    """The message that tells the agents exactly which floating members may run on this host.
+
+    The agents stop all others in order.
 
     They also stop a process that was started with another fencing token.
     """
@@ -33,21 +38,24 @@ class Grant:
     tokens_by_slot: Mapping[Slot, int]
     """The fencing token of each member that may run here."""
     digests: Mapping[int, str] = field(default_factory=dict)
-    """By their tokens, the digests for which one-off steps were claimed; empty while the store's content is unknown."""
+    """The specification digest of each claimed one-off step, by the fencing token of its claim.
+
+    It is empty while the content of etcd is unknown.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobRecord:
-    """The record of a floating job, as the host with this fencing token reads it from the store, or wants it there."""
+    """The stored history of a floating job, with the fencing token of the host that reads or writes it."""
 
     token: int
     text: str
-    """The record as `core.job.record` writes it; empty: the store has none."""
+    """The job's history as `core.job.record` formats it, or "" if etcd has none."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobRecordsStored:
-    """The records that the store has of the members that this host has claimed."""
+    """The message with etcd's records of the floating jobs that this host has claimed."""
 
     records: Mapping[Slot, JobRecord]
 
@@ -59,26 +67,29 @@ class StepOutcome(StrEnum):
     SUCCEEDED = "succeeded"
     FAILED = "failed"
     STOPPED = "stopped"
-    """The run's host no longer needed it, so it says nothing about the step."""
+    """The run was stopped because its host no longer needed it, so it is neither success nor failure."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StepRequest:
-    """This host needs a successful run of a floating one-off step, on whichever host."""
+    """A host's request for a successful run of a floating one-off step, on whichever host."""
 
     number: int
-    """The incarnation of the member that waits."""
+    """The number of the request, which is the incarnation of the step's waiting member."""
     digest: str
     """The digest of the specification to run: see `AgentSpec.step_digest`."""
     previous_digest: str = ""
-    """The digest before this change; only a later success counts. Empty: any success counts."""
+    """The digest of the step's specification before the current change, or "" if any success counts.
+
+    If it is set, only a success after the runs with that digest counts.
+    """
     is_forced: bool = False
     """Whether an operator wants another run, so that no earlier success counts."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StepResult:
-    """How the run of a step under this fencing token has ended on this host."""
+    """The result of a one-off step's run on this host, with the run's fencing token."""
 
     token: int
     outcome: StepOutcome
@@ -88,41 +99,44 @@ class StepResult:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StepNeeds:
-    """The floating one-off steps of this host."""
+    """This host's floating one-off steps, with their pending requests and their results."""
 
     slots: frozenset[Slot] = frozenset()
-    """All configured steps. They never run here because of a placement."""
+    """All floating one-off steps in this host's configuration.
+
+    They never run here because of a placement.
+    """
     requests: Mapping[Slot, StepRequest] = field(default_factory=dict)
     results: Mapping[Slot, StepResult] = field(default_factory=dict)
-    """The last result of each step, which the store should have."""
+    """The last result of each one-off step on this host, which should be written to etcd."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StepAnswer:
-    """What the store says about the request with this number."""
+    """The answer to a request for a one-off step's run, derived from the step's record in etcd."""
 
     request_number: int
     outcome: StepOutcome
-    """The outcome of the run; `running`: there is no result yet."""
+    """The outcome of the run, which is `running` while there is no result yet."""
     host: str
-    """The host of the run; empty: there is none."""
+    """The host on which the step runs or has run, or "" if there is none."""
     error: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StepPermit:
-    """What the coordinator has said about one step, for its supervisor."""
+    """The coordinator's message to a one-off step's supervisor: may it run here, or is there a result."""
 
     token: int | None = None
-    """The fencing token with which the step may run here; None: it must not."""
+    """The fencing token with which the step may run on this host, or None if it must not run."""
     digest: str = ""
-    """The digest for which the step was claimed; empty: it is not known."""
+    """The digest of the specification for which the step was claimed, or "" if it is not known."""
     answer: StepAnswer | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StepsAnswered:
-    """The answers to all requests of this host."""
+    """The message with the answers to all of this host's requests for one-off step runs."""
 
     answers: Mapping[Slot, StepAnswer]
 
@@ -133,9 +147,9 @@ class RunningSlotsChanged:
 
     running_slots: frozenset[Slot]
     applied_grant: int
-    """The number of the last grant that all agents of this host have applied."""
+    """The number of the last `Grant` of floating members that all agents of this host have applied."""
     records: Mapping[Slot, JobRecord] = field(default_factory=dict)
-    """The records that the store should have of this host's floating jobs."""
+    """The records of this host's floating jobs, as they should be written to etcd."""
     steps: StepNeeds = field(default_factory=StepNeeds)
 
 

@@ -30,7 +30,7 @@ def begin_request(hosts: Iterable[str], *, now: float, timeout_s: float) -> Mult
 
 
 def add_answer(inquiry: MultiHostRequest, host: str, answer: Any) -> MultiHostRequest:
-    """Add an answer; of each host only the first one counts."""
+    """Return the request with a host's answer added, unless that host has already answered."""
     if host not in inquiry.awaited_hosts:
         return inquiry
     answers = MappingProxyType({**inquiry.answers, host: answer})

@@ -17,19 +17,22 @@ They are no JSON, and no `TypedDict` fits: Thespian adds its own, and pickles va
 """
 
 HOST_CAPABILITY = "Quaestor Host"
-"""Capability of an actor system: the name of its host."""
+"""The Thespian capability that holds the name of an actor system's host."""
 
 ROOT_CAPABILITY = "Quaestor Root"
-"""Capability of an actor system: the address of its root actor, as soon as the root works."""
+"""The Thespian capability that holds the address of a host's root actor, once the root works."""
 
 FAREWELL_CAPABILITY = "Quaestor Farewell"
-"""Capability of an actor system that has left in order: it sends this with its last greeting."""
+"""The Thespian capability by which a host announces that it shuts down in an orderly way.
+
+The host sends it with its last greeting.
+"""
 
 LEFT_REASON = "it has left"
-"""The reason for the loss of a host that has left in order."""
+"""The reason that is reported for a host that has shut down in an orderly way."""
 
 REFUSAL_CAPABILITY = "Quaestor Refusal"
-"""The pseudo-capability of an absent host: whether it closes this host's connections unanswered."""
+"""The pseudo-capability that says whether an absent host closes our connections without an answer."""
 
 _REFUSAL_REASON = (
     "it closes this host's connections without an answer, as it does for another cookie, and for an address that its "
@@ -51,7 +54,7 @@ class KnownHost:
     reason: str = ""
     """A readable reason for the state, or a problem with the host."""
     root_address: object = None
-    """The address of its root actor; None: it is unknown, or the host must not be asked."""
+    """The address of the host's root actor, or None if it is unknown or the host must not be asked."""
     newest_wire_version: int = wire_message.NEWEST_PROTOCOL_VERSION
     """The newest message version that the host understands."""
 
@@ -76,7 +79,7 @@ class HostMembership:
 
 
 def create_membership(admin_addresses: Mapping[str, str], *, own: str, now: float) -> HostMembership:
-    """Return the hosts of a configuration before any other host has sent anything.
+    """Return the initial state of the configured hosts, before any other host has been heard from.
 
     Args:
         admin_addresses: `host:port` of the actor system of each, by name.
@@ -99,7 +102,7 @@ def create_membership(admin_addresses: Mapping[str, str], *, own: str, now: floa
 def record_greeting(
     membership: HostMembership, admin_address: str, capabilities: Capabilities, now: float
 ) -> tuple[HostMembership, KnownHost | None]:
-    """Record the greeting of a host.
+    """Record that another host's actor system has announced itself, and so is online.
 
     Args:
         membership: the hosts before.
@@ -130,7 +133,7 @@ def record_greeting(
 def record_host_loss(
     membership: HostMembership, admin_address: str, capabilities: Capabilities, now: float
 ) -> tuple[HostMembership, KnownHost | None]:
-    """Record that a host has left, is silent, or refuses this one.
+    """Record that another host has shut down, no longer answers, or refuses this host's connections.
 
     Args:
         membership: the hosts before.

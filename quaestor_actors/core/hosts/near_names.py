@@ -1,4 +1,4 @@
-"""What an operator may have meant by a name that no member has, and the names that there are."""
+"""Suggests the name that an operator may have meant by an unknown member name."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from quaestor_actors.core.member_name import MemberName
 _MAX_LISTED_NAMES = 8
 """The maximum number of names that a message lists."""
 _MIN_SIMILARITY = 0.7
-"""The least similarity of a mistyped name, 0 to 1."""
+"""The minimum similarity, from 0 to 1, at which a known name is suggested for a mistyped one."""
 _NUMBERED_NAME_PATTERN = re.compile(r"(.+?)[^\w*]?(\d*|\*)", re.ASCII)
-"""A name with a number, as people write it: `Worker/2`, `Worker:2`, `Worker-2`, `Worker2`."""
+"""The pattern of a member name as people type it: `Worker/2`, `Worker:2`, `Worker-2` or `Worker2`."""
 
 
 def suggest_names(unknown: str, members: Iterable[str], agents: Iterable[str] = ()) -> str:
-    """Return the name that was probably meant, and the names that there are, in one or two sentences.
+    """Return a hint for an unknown member name, with the probably intended name and the existing names.
 
     Args:
         unknown: a selector without a host, which names no member.
@@ -42,13 +42,13 @@ def suggest_names(unknown: str, members: Iterable[str], agents: Iterable[str] = 
 
 
 def find_nearest_name(word: str, names: Iterable[str]) -> str | None:
-    """Return the name that a word resembles most; None: it resembles none."""
+    """Return the name that is most similar to a word, or None if no name is similar enough."""
     likeness = {name: SequenceMatcher(None, word.lower(), name.lower()).ratio() for name in names}
     best = max(likeness, key=likeness.__getitem__, default=None)
     return best if best is not None and likeness[best] >= _MIN_SIMILARITY else None
 
 
 def format_name_list(names: Sequence[str]) -> str:
-    """Return the first names, and how many more there are."""
+    """Join names with commas, shortening a long list with "and N more"."""
     more = len(names) - _MAX_LISTED_NAMES
     return ", ".join(names) if more <= 0 else f"{', '.join(names[:_MAX_LISTED_NAMES])} and {more} more"

@@ -21,7 +21,7 @@ def place_members(
     current_placement: Mapping[Slot, str | None],
     eligible_hosts: Mapping[Slot, AbstractSet[str]] | None = None,
 ) -> dict[Slot, str]:
-    """Return the host for each member; members for which there is none are left out.
+    """Choose a host for each floating member, leaving out the members for which there is none.
 
     Args:
         agents: All floating agents.

@@ -19,7 +19,10 @@ from quaestor_actors.core.store import MAX_OPERATIONS, Condition, Delete, HasLea
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RoleKeys:
-    """The keys of a cluster's hosts and placements, as one host knows them, and that host's configuration."""
+    """The planner of one host's etcd writes for its presence, the coordinator role and placements.
+
+    It has the cluster's keys as that host knows them, and that host's configuration.
+    """
 
     entries: Mapping[str, KeyValue]
     cluster: str
@@ -29,7 +32,7 @@ class RoleKeys:
 
     @property
     def agreement(self) -> Agreement:
-        """The agreement that is in the store."""
+        """The cluster's agreed hosts and floating members, as stored in etcd."""
         found = self.entries.get(cluster_keys.build_agreement_key(self.cluster))
         return Agreement() if found is None else parse_agreement(found.value)
 
@@ -40,18 +43,18 @@ class RoleKeys:
         return frozenset(host for host in found if host is not None)
 
     def is_unlisted(self, host: str) -> bool:
-        """Return whether there is an agreement, and it does not list a host."""
+        """Return whether the cluster has an agreement that does not include a host."""
         listed = self.agreement.hosts
         return bool(listed) and host not in listed
 
     def list_disputed_members(self) -> list[Slot]:
-        """Return the members of this host's configuration on which the hosts do not agree."""
+        """Return the floating members that this host configures, but that the agreement has removed."""
         agreement = self.agreement
         record = agreement.records.get(self.host)
         return [] if record is None else sorted(each for each in record.declaration.slots if agreement.is_removed(each))
 
     def is_served_elsewhere(self, step: Slot) -> bool:
-        """Return whether a step of this host's configuration has become a member that another host runs."""
+        """Return whether a one-off step of this host runs as an ordinary floating member on another host."""
         agreement, claim = self.agreement, self.entries.get(cluster_keys.build_claim_key(self.cluster, step))
         own, holder = agreement.records.get(self.host), agreement.records.get(claim.value) if claim else None
         if own is None or holder is None or step in own.dropped_slots:
@@ -59,7 +62,10 @@ class RoleKeys:
         return agreement.has_member(step) and step in holder.declaration.slots
 
     def plan_announcement(self, lease: int) -> ConditionalWrite | None:
-        """Declare this host's configuration, and its presence if it is listed."""
+        """Return the etcd write that publishes this host's configuration and presence, or None.
+
+        The presence is published only if the agreement lists the host.
+        """
         key, shared = (
             cluster_keys.build_host_key(self.cluster, self.host),
             cluster_keys.build_agreement_key(self.cluster),
@@ -80,7 +86,10 @@ class RoleKeys:
         return (operations, self._require_unchanged(*(each.key for each in operations))) if operations else None
 
     def plan_withdrawal(self, lease: int) -> ConditionalWrite | None:
-        """Delete the host's own keys, so that others take over its members and the coordination."""
+        """Return the etcd write that deletes this host's presence and coordinator keys, or None.
+
+        Other hosts then take over its members and the coordination.
+        """
         mine = [cluster_keys.build_host_key(self.cluster, self.host), cluster_keys.build_coordinator_key(self.cluster)]
         mine = [key for key in mine if key in self.entries and self.entries[key].lease == lease]
         if not mine:
@@ -88,7 +97,10 @@ class RoleKeys:
         return [Delete(key=key) for key in mine], [HasLease(key=key, lease=lease) for key in mine]
 
     def plan_coordination(self, lease: int) -> ConditionalWrite | None:
-        """Become the coordinator unless a listed host is; as the coordinator, place the members."""
+        """Return the etcd write that makes this host the coordinator, or that places members if it is.
+
+        The host does not become the coordinator while a listed host is.
+        """
         key = cluster_keys.build_coordinator_key(self.cluster)
         if self.host not in self.online_hosts or self.host not in self.agreement.declarations:
             return None
@@ -133,7 +145,10 @@ class RoleKeys:
         return record is not None and slot in record.dropped_slots and not is_step
 
     def _plan_removals(self) -> list[Operation]:
-        """Delete the placements of removed members, and their records as soon as no listed host has the job."""
+        """Return the etcd deletions of the placements and job records of removed floating members.
+
+        A job's record is deleted as soon as no listed host has the job.
+        """
         agreement, places = self.agreement, self._read_placements()
         declared = {slot for each in agreement.declarations.values() for slot in each.slots}
         jobs = {

@@ -10,7 +10,7 @@ from quaestor_actors.core.hosts.selector import ALL_SELECTORS, match_spelling
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostRolloutPlan:
-    """The hosts that an operator has named."""
+    """The hosts to which a configuration is rolled out, and the requested hosts that cannot get it."""
 
     order: tuple[str, ...] = ()
     """The hosts that get the configuration, in order."""
@@ -48,7 +48,7 @@ def plan_host_rollout(requested_hosts: Iterable[str], hosts: Mapping[str, bool],
 
 
 def find_next_host(order: Iterable[str], errors: Mapping[str, str]) -> str | None:
-    """Return the next host to get the configuration; None: all have it, or one has failed.
+    """Return the next host to get the configuration, or None if all have it or one has failed.
 
     Args:
         order: the hosts that get it.

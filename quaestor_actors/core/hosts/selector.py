@@ -1,4 +1,6 @@
-"""How operators name members: `Worker/2`, `Worker` and `Worker/*` for all members of an agent, `all` and `*` for all.
+"""Resolves the selectors by which operators name members, such as `Worker/2`, `Worker` or `all`.
+
+`Worker` and `Worker/*` name all members of an agent, and `all` and `*` all members.
 
 Upper and lower case do not matter where only one agent has such a name.
 Several hosts each have such members. `Worker/2@a3` is the member on one host, `Worker/2` and `Worker/2@*` are those on
@@ -17,12 +19,12 @@ ALL_SELECTORS = frozenset({"*", "all"})
 """Selectors that name every member, unless an agent has that name."""
 
 MAX_NAMED_MEMBERS = 3
-"""The maximum number of members that a sentence names."""
+"""The maximum number of member names that a message lists before it says "and N more"."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberSelection:
-    """The members that selectors name."""
+    """The result of resolving selectors: the matched members, and the selectors without a match."""
 
     members: tuple[str, ...]
     """The selected members, each once, in the order in which they were found."""
@@ -31,14 +33,14 @@ class MemberSelection:
 
 
 def match_spelling(name: str, known: Iterable[str]) -> str:
-    """Return the one known name that differs from a name only by case; else the name as it is."""
+    """Return the known name that matches `name` ignoring case, or `name` if there is no unique match."""
     names = dict.fromkeys(known)
     alike = [] if name in names else [each for each in names if each.lower() == name.lower()]
     return alike[0] if len(alike) == 1 else name
 
 
 def expand_selectors(selectors: Iterable[str], agents: Iterable[str]) -> list[str]:
-    """Return selectors with the agents' names as they are spelled, and with every agent in place of `all` and `*`."""
+    """Return selectors with `all` and `*` expanded to every agent, and the case of agent names corrected."""
     known = list(agents)
     found: dict[str, None] = {}
     for selector in selectors:
@@ -69,7 +71,7 @@ class HostMembers:
     """The members of a host."""
 
     members: tuple[str, ...] | None
-    """The members in the host's last answer; None: it has never answered."""
+    """The names of the members in the host's last answer, or None if it has never answered."""
     is_reachable: bool
 
 
@@ -82,13 +84,13 @@ class MultiHostSelection:
     unknown_selectors: tuple[str, ...]
     """Selectors that name no member."""
     unreachable_selectors: tuple[tuple[str, str], ...]
-    """Selectors that name only members on a host that cannot be reached, and that host."""
+    """The selectors that match only members on an unreachable host, each paired with that host."""
     skipped_hosts: tuple[str, ...]
     """The unreachable hosts that may have further members that the selectors name."""
 
 
 def split_selector(text: str, hosts: Iterable[str]) -> tuple[str, str | None]:
-    """Return the two parts of a selector: the members, and the host; None: all hosts.
+    """Split a selector such as `Worker/2@a3` into its member part and its host, or None for all hosts.
 
     Hosts compare case-insensitively. Text after the last `@` that names no host is returned as written. On one machine
     the only host has an empty name, and an `@` belongs to the member.
@@ -109,7 +111,7 @@ def build_member_sort_key(member: str) -> tuple[str, int]:
 
 
 def qualify_with_host(name: str, host: str) -> str:
-    """Return the name of a member among several hosts; without a host the name stays as it is."""
+    """Return a member's name with its host appended, as in `Worker/2@a3`, or unchanged without a host."""
     return f"{name}@{host}" if host else name
 
 
@@ -141,7 +143,7 @@ def select_members_on_hosts(selectors: Iterable[str], hosts: Mapping[str, HostMe
 
 
 def format_member_list(members: Sequence[str]) -> str:
-    """Return the first members, and how many more there are, as a part of a sentence."""
+    """Join member names for use in a sentence, shortening a long list with "and N more"."""
     more = len(members) - MAX_NAMED_MEMBERS
     if more > 0:
         return f"{', '.join(members[:MAX_NAMED_MEMBERS])} and {more} more"

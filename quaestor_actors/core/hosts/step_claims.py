@@ -1,4 +1,6 @@
-"""Decides which host runs a floating one-off step: the first one that needs it, and finds no result in the store.
+"""Decides which host runs a floating one-off step.
+
+It is the first host that needs the step, and finds no result in etcd.
 
 The coordinator does not place such a step, as its own configuration may be an older one. A host takes the claim and
 puts its run into the record in one transaction. So the record's revision is the run's fencing token until the result
@@ -18,19 +20,19 @@ from quaestor_actors.core.store import Condition, KeyValue, Operation, Put
 
 ConditionalWrite = tuple[list[Operation], list[Condition]]
 SeenStepRequests = Mapping[Slot, tuple[int, int]]
-"""For each step, the number of a request, and the last run that had ended when that request came."""
+"""The number of each one-off step's pending request, and of the last run that had ended before it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StepKeys:
-    """The keys of a cluster's steps, as one host knows them."""
+    """One host's view of the claims and run records of the floating one-off steps in etcd."""
 
     entries: Mapping[str, KeyValue]
     cluster: str
     host: str
 
     def record_requests(self, needs: StepNeeds, seen_requests: SeenStepRequests) -> SeenStepRequests:
-        """Return for each request which runs had ended before it."""
+        """Return the last run that had ended when each pending step request was first seen."""
         recorded = {}
         for slot, request in needs.requests.items():
             is_new = slot not in seen_requests or seen_requests[slot][0] != request.number
@@ -41,7 +43,7 @@ class StepKeys:
         return recorded
 
     def answer_request(self, slot: Slot, request: StepRequest, seen_requests: SeenStepRequests) -> StepAnswer:
-        """Return the result for a request, or the host for which it waits."""
+        """Return the result of the requested one-off step, or the host whose run must be awaited."""
         try:
             runs = self._read_runs(slot)
         except ValueError as error:
@@ -57,7 +59,10 @@ class StepKeys:
         )
 
     def find_digest(self, slot: Slot, token: int) -> str | None:
-        """Return the digest of the run that has begun under a claim, and has no result in the store; else None."""
+        """Return the specification digest of this host's unfinished run under a fencing token, or None.
+
+        A run is unfinished until its result is in etcd.
+        """
         record = self.entries.get(cluster_keys.build_step_key(self.cluster, slot))
         if record is None or self._to_token(record.mod_revision) != token:
             return None
@@ -65,7 +70,7 @@ class StepKeys:
         return run.digest if run is not None and run.host == self.host else None
 
     def plan_result_write(self, needs: StepNeeds) -> ConditionalWrite | None:
-        """Write the result of a run on this host, unless another run has begun.
+        """Return the etcd write that stores a step's result from this host, unless another run has begun.
 
         A success counts even without the claim. A failure does not: the host kills a run whose claim it loses.
         """
@@ -80,7 +85,7 @@ class StepKeys:
         return None
 
     def plan_claim(self, needs: StepNeeds, seen_requests: SeenStepRequests, lease: int) -> ConditionalWrite | None:
-        """Begin a run that this host needs, if no other one is running."""
+        """Return the etcd write that claims a one-off step that this host needs, unless it is running."""
         for slot, request in sorted(needs.requests.items()):
             if self.answer_request(slot, request, seen_requests).outcome is not StepOutcome.RUNNING:
                 continue
@@ -97,7 +102,10 @@ class StepKeys:
         return None
 
     def _plan_move_here(self, slot: Slot) -> ConditionalWrite | None:
-        """Take the placement from a host where the step is still a plain floating agent: it would keep its claim."""
+        """Return the etcd write that moves a step's placement here from the host that holds its claim.
+
+        On that host the step is still a plain floating agent, so the host would keep its claim.
+        """
         place, claim = cluster_keys.build_slot_key(self.cluster, slot), cluster_keys.build_claim_key(self.cluster, slot)
         holder = self.entries[claim].value
         if place not in self.entries or self.entries[place].value != holder or holder == self.host:
@@ -112,7 +120,10 @@ class StepKeys:
         return () if record is None else step_record.parse_runs(record.value)
 
     def _find_runs(self, slot: Slot) -> StepRuns | None:
-        """Return a record; None: it cannot be read, and `answer_request` says so."""
+        """Return the stored runs of a one-off step, or None if its record cannot be read.
+
+        `answer_request` reports an unreadable record.
+        """
         try:
             return self._read_runs(slot)
         except ValueError:

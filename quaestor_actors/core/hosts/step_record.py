@@ -1,4 +1,4 @@
-"""The record of a floating one-off step in the store: which runs succeeded, which failed, and which is running.
+"""The record in etcd of a floating one-off step's successful, failed and current runs.
 
 Hosts have no common numbers for their configurations, and may get one days apart. So a run is known by the digest of
 what it was started with, and the record keeps the last successes.
@@ -14,14 +14,17 @@ from quaestor_actors.core.hosts.grants import StepAnswer, StepOutcome, StepReque
 
 VERSION: Final = 1
 MAX_KEPT_SUCCESSES: Final = 100
-"""The number of successful runs that are kept: as many as a history has configurations."""
+"""The number of successful runs that a step's record keeps.
+
+It equals the number of configurations in a history.
+"""
 MAX_KEPT_FAILURES: Final = 5
 MAX_ERROR_LENGTH: Final = 500
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StepRun:
-    """One run of a step."""
+    """One run of a floating one-off step."""
 
     number: int
     """The number of the run, counted across all hosts."""
@@ -37,7 +40,7 @@ StepRuns = tuple[StepRun, ...]
 
 
 def begin_run(runs: StepRuns, digest: str, host: str) -> StepRuns:
-    """Return the runs with a new one, and without those that nobody needs any more."""
+    """Return a step's runs with a new run appended, and old runs that are no longer needed dropped."""
     latest = {run.digest: run for run in runs if run.outcome is StepOutcome.SUCCEEDED}
     successes = sorted(latest.values(), key=_get_number)[-MAX_KEPT_SUCCESSES:]
     failures = [run for run in runs if run.outcome is StepOutcome.FAILED][-MAX_KEPT_FAILURES:]
@@ -46,7 +49,7 @@ def begin_run(runs: StepRuns, digest: str, host: str) -> StepRuns:
 
 
 def end_run(runs: StepRuns, result: StepResult) -> StepRuns:
-    """Return the runs with the result of the last one."""
+    """Return a step's runs with the result recorded in the last run."""
     return (*runs[:-1], replace(runs[-1], outcome=result.outcome, error=result.error[:MAX_ERROR_LENGTH]))
 
 
@@ -56,12 +59,12 @@ def find_running(runs: StepRuns) -> StepRun | None:
 
 
 def find_last_ended(runs: StepRuns) -> int:
-    """Return the number of the last run with a result; 0: there is none."""
+    """Return the number of the last run that has a result, or 0 if there is none."""
     return max((run.number for run in runs if run.outcome is not StepOutcome.RUNNING), default=0)
 
 
 def answer_request(runs: StepRuns, request: StepRequest, *, last_ended_run: int, host: str) -> StepAnswer | None:
-    """Return the result that a host takes from the record; None: the step has yet to run for its request.
+    """Return the recorded result that answers a host's request, or None if the step has yet to run.
 
     Args:
         runs: the record.
@@ -98,7 +101,7 @@ if TYPE_CHECKING:
 
 
 def format_runs(runs: StepRuns) -> str:
-    """Return a record as JSON."""
+    """Return the runs of a one-off step as JSON."""
     document: _StepRecordJson = {
         "version": VERSION,
         "runs": [
@@ -110,7 +113,7 @@ def format_runs(runs: StepRuns) -> str:
 
 
 def parse_runs(text: str) -> StepRuns:
-    """Return the record in a text of `format_runs`. Fields of later versions are ignored.
+    """Parse the runs of a one-off step from JSON, ignoring the fields of later versions.
 
     Raises:
         ValueError: the text is damaged, or of another version.

@@ -1,1 +1,1 @@
-"""Jobs: agents whose one member runs by the clock."""
+"""Jobs, which are agents whose single member runs on a schedule."""

@@ -1,4 +1,4 @@
-"""The periods in which a job's scheduled times have been handled, so that none of them counts twice.
+"""Tracks the periods in which a job's scheduled times were handled, so that no run happens twice.
 
 The latest handled time alone would do if clocks were only set back. But a clock that was wrong by years into the future
 would then keep the job from running until that year. So a leap of more than a day begins another period, and the time
@@ -10,14 +10,20 @@ from __future__ import annotations
 from typing import Final
 
 Periods = tuple[tuple[float, float], ...]
-"""Beginning and end of each period in seconds since the epoch, the one that was extended last at the end."""
+"""The start and end of each period in which a job's scheduled times were handled.
+
+Times are seconds since the epoch. The period that was extended last comes last.
+"""
 
 CLOCK_LEAP_S: Final = 24 * 3600.0
 _MAX_PERIODS: Final = 8
 
 
 def find_covered_until(periods: Periods, now: float) -> float | None:
-    """Return the time after which scheduled times are unhandled; None: unknown. A clock set back puts it ahead."""
+    """Return the time up to which a job's scheduled times have been handled, or None if it is unknown.
+
+    If the clock was set back, that time is in the future.
+    """
     return max((end for start, end in periods if start <= now), default=None)
 
 

@@ -1,4 +1,4 @@
-"""Describes runs and jobs in words: the reason of a job's member, and the event of a run."""
+"""Formats job runs and idle jobs as status texts and events."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ _OUTCOME_PHRASES: Final[dict[str, str]] = {
 
 
 def summarize_run(run: JobRun, *, with_output: bool = True) -> str:
-    """Return a run in one line: `run 7 failed after 2.1 s: exited with code 3 (last output: no space)`."""
+    """Return a one-line summary of a job's run.
+
+    An example is `run 7 failed after 2.1 s: exited with code 3 (last output: no space)`.
+    """
     if run.outcome == JobRunOutcome.RUNNING:
         return f"run {run.number}, {run.reason}"
     phrase = _OUTCOME_PHRASES.get(run.outcome, f"was {run.outcome}")
@@ -30,7 +33,7 @@ def summarize_run(run: JobRun, *, with_output: bool = True) -> str:
 
 
 def describe_idle_job(record: JobHistory, next_run: str) -> str:
-    """Return the reason of a job that does not run now.
+    """Return the status text of a job that is not running, with its next and its last run.
 
     Args:
         record: the record of the job.

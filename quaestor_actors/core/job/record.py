@@ -1,4 +1,4 @@
-"""The record of a job: its last runs, and the times that it has handled.
+"""The stored history of a job: its last runs, and the scheduled times that it has handled.
 
 A job that runs on each host keeps its record in a file. A floating job keeps it in the store, so the record moves with
 the job. Both have the same JSON.
@@ -17,7 +17,10 @@ from quaestor_actors.core.wire_message import WireMessage
 
 VERSION: Final = 1
 MAX_KEPT_RUNS: Final = 10
-"""The number of runs that a record, and so each status, has. The events go further back."""
+"""The number of recent runs that a job's history keeps, and that its status shows.
+
+The events go further back.
+"""
 
 
 class JobRunOutcome(StrEnum):
@@ -29,7 +32,10 @@ class JobRunOutcome(StrEnum):
     STOPPED = "stopped"
     """An operator, the next run or the stop of the cluster has stopped the run."""
     UNKNOWN = "unknown"
-    """The run has outlived the supervisor that started it, and only that one could learn the exit code."""
+    """The exit code is unknown, because the run has outlived the supervisor that started it.
+
+    Only that supervisor could learn the exit code.
+    """
     SKIPPED = "skipped"
     """The run did not start, because the previous one was not over."""
     MISSED = "missed"
@@ -44,14 +50,17 @@ class JobRun(WireMessage):
     outcome: str
     """The value of a `JobRunOutcome`."""
     at: float
-    """When the run started, or when it was given up."""
+    """The time at which the run started, or at which it was recorded as not started."""
     due_at: float | None = None
-    """The run's time in the schedule; None: an operator has asked for it."""
+    """The scheduled time of the run, or None if an operator has requested it."""
     host: str = ""
     duration_s: float | None = None
-    """How long the run took; None: it still runs, has never run, or nobody has seen its end."""
+    """The duration of the run in seconds, or None if it has not ended, never ran, or ended unobserved."""
     exit_code: int | None = None
-    """The exit code, or 128 plus the number of the signal, as in a shell; None: there is none, or it is unknown."""
+    """The exit code of the run, or None if there is none or it is unknown.
+
+    After a signal it is 128 plus the number of the signal, as in a shell.
+    """
     reason: str = ""
     """A readable sentence that says why the run started, or how it has ended."""
     output: str = ""
@@ -59,7 +68,7 @@ class JobRun(WireMessage):
 
     @property
     def has_failed(self) -> bool:
-        """Whether the work of this run is not done, although nobody wanted that."""
+        """Whether the run has failed or was missed."""
         return self.outcome in {JobRunOutcome.FAILED, JobRunOutcome.MISSED}
 
 
@@ -68,10 +77,10 @@ class DueRun:
     """A run that has yet to start."""
 
     at: float | None
-    """The run's time in the schedule; None: an operator has asked for it."""
+    """The scheduled time of the run, or None if an operator has requested it."""
     reason: str
     is_patient: bool = False
-    """Whether the run waits for as long as it takes. Any other run is missed after a minute."""
+    """Whether the run may start however late; otherwise it counts as missed after a minute."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -79,13 +88,13 @@ class JobHistory:
     """Everything about a job that outlives its supervisor, the cluster and the machine's boot."""
 
     schedule: str = ""
-    """The expression and the zone to which `covered` belongs."""
+    """The cron expression and the time zone to which the handled periods apply."""
     covered: Periods = ()
     runs: tuple[JobRun, ...] = ()
     """The last runs, the oldest first."""
     due: DueRun | None = None
     paused: str = ""
-    """Why the schedule starts no run, for people; empty: it does."""
+    """The readable reason why the job is paused, or "" if it is not."""
     verdict: JobRun | None = None
     """The last run that has succeeded or failed, or was missed."""
     succeeded_at: float | None = None
@@ -100,7 +109,7 @@ class JobHistory:
 
 
 def restore_record(saved: JobHistory, current: JobHistory) -> JobHistory:
-    """Return the record of a job after a restore: the saved runs and pause, and the current run, if there is one.
+    """Return a job's history after a restore: the backup's runs and pause, plus any current run.
 
     The saved times do not count: those after the backup may have run, so none of them is missed, or runs again.
     """
@@ -148,7 +157,7 @@ if TYPE_CHECKING:
 
 
 def format_job_record(record: JobHistory) -> str:
-    """Return a record as JSON."""
+    """Return a job's history as JSON."""
     due = record.due
     document: _JobJson = {
         "version": VERSION,
@@ -179,7 +188,7 @@ def _serialize_run(run: JobRun) -> _JobRunJson:
 
 
 def parse_job_record(text: str) -> JobHistory:
-    """Return the record in a text of `format_job_record`. Fields of later versions are ignored.
+    """Parse a job's history from JSON, ignoring the fields of later versions.
 
     Raises:
         ValueError: the text is damaged, or of another version.

@@ -1,7 +1,7 @@
 """Decides when a job runs, and what the outcome of each run is.
 
 A job is an agent with one member. `core.agent.group` keeps that member like any other, but starts it only for `RunDue`.
-This state machine wraps the group: it forwards events, and adds its own.
+This state machine wraps the agent's state machine: it forwards events, and adds its own.
 
 A run is in the record before its process starts. So a supervisor that dies in between loses that run, and no run
 happens twice. A floating job waits until the store has that record.
@@ -41,9 +41,15 @@ from quaestor_actors.core.spec import JobSpec, MissedRuns, OverlappingRuns
 from quaestor_actors.core.states import AgentPhase, MemberState
 
 MAX_START_DELAY_S: Final = 60.0
-"""How many seconds late a run may start. That covers a restart of the cluster, and a move to another host."""
+"""The maximum seconds by which a scheduled run may start late.
+
+That is enough for a restart of the cluster, or a move to another host.
+"""
 CLOCK_CHECK_INTERVAL_S: Final = 30.0
-"""The interval of clock checks. Timers do not follow the clock when it is set, or when the machine sleeps."""
+"""The seconds between two comparisons of the wall clock with a job's schedule.
+
+Timers do not follow the clock when it is set, or when the machine sleeps.
+"""
 _MAX_OUTPUT_LENGTH: Final = 200
 
 
@@ -61,7 +67,7 @@ class JobRules:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobDecisionInputs:
-    """The two clocks and the random number of one decision."""
+    """The current monotonic time, wall clock time and random number for one decision about a job."""
 
     monotonic: float
     wall: float
@@ -75,37 +81,46 @@ class JobState:
 
     record: JobHistory = field(default_factory=JobHistory)
     stored_run: JobRun | None = None
-    """The run of a floating job that is running according to the store."""
+    """The current run of a floating job as etcd has recorded it, or None if etcd has none."""
     awaits_start: bool = False
-    """Whether the record's current run has no process yet."""
+    """Whether the job's current run is recorded in its history, but has no process yet."""
     started_at: float | None = None
-    """When the run's process started, in monotonic seconds; None: there is none, or it was adopted."""
+    """The monotonic time at which the run's process started, or None if there is none or it was adopted."""
     cached_next_time: tuple[float, float | None] | None = None
-    """A moment, and the schedule's next time after it, cached so that it is not computed at each check."""
+    """A cached pair of a moment and the job's next scheduled time after that moment.
+
+    The cache avoids computing that time at each check.
+    """
 
     @property
     def next_run_at(self) -> float | None:
-        """The next time of the schedule; None: there is none."""
+        """The job's next scheduled time, or None if there is none."""
         return None if self.cached_next_time is None or self.record.paused else self.cached_next_time[1]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobTransition:
-    """The result of a decision. Save the record before you perform the effects."""
+    """The new state of a job and its agent after a decision, and the effects to perform.
+
+    Save the job's history before you perform the effects.
+    """
 
     job: JobState
     group: AgentState
     effects: tuple[Effect, ...]
     updated_runs: tuple[JobRun, ...]
-    """Runs that have begun or ended."""
+    """The runs that have begun or ended in this decision."""
     next_check_at: float | None
-    """When time alone next changes the job, in monotonic seconds; None: never."""
+    """The monotonic time at which the job must be checked again, or None if no timer is needed."""
 
 
 def decide_job(
     job: JobState, group: AgentState, events: Iterable[Event], now: JobDecisionInputs, rules: JobRules
 ) -> JobTransition:
-    """Return the job and its group after events that came at the same time; without events, only time has passed."""
+    """Apply simultaneous events to a job and its agent, and start or stop the runs that are due.
+
+    Without events, only time has passed.
+    """
     decision = _JobDecision(job, group, now, rules)
     decision.handle_events(events)
     if rules.member_id in decision.group.configured_fingerprints and decision.group.phase is not AgentPhase.STOPPING:
@@ -129,7 +144,10 @@ def is_operator_command(event: Event) -> bool:
 
 
 def _find_next_deadline(job: JobState, now: JobDecisionInputs, rules: JobRules) -> float | None:
-    """Return the first deadline after a decision. With a later `now`, one that has passed since would be lost."""
+    """Return the monotonic time at which a job must next be checked, or None if there is no deadline.
+
+    `now` must be that of the decision. With a later one, a deadline that has passed since would be lost.
+    """
     due, limit_s = job.record.due, rules.spec.max_run_s
     waits_s = [] if job.next_run_at is None else [CLOCK_CHECK_INTERVAL_S, job.next_run_at - now.wall]
     if due is not None and due.at is not None and not due.is_patient:
@@ -140,7 +158,7 @@ def _find_next_deadline(job: JobState, now: JobDecisionInputs, rules: JobRules) 
 
 
 def format_schedule_time(at: float, zone: tzinfo) -> str:
-    """Return a time of the schedule for people: `2027-03-28 03:00 CEST`."""
+    """Format a scheduled time in a time zone, as in `2027-03-28 03:00 CEST`."""
     local = datetime.fromtimestamp(at, zone)
     return local.strftime("%Y-%m-%d %H:%M:%S %Z" if local.second else "%Y-%m-%d %H:%M %Z")
 
@@ -240,7 +258,7 @@ class _JobDecision:
         )
 
     def _judge_unobserved_run(self, run: JobRun) -> JobRun:
-        """Return the outcome of a run that has ended before this supervisor adopted the job."""
+        """Return a run with its outcome set, if it ended before this supervisor adopted the job."""
         member = self._member
         if run.host != self._rules.host:
             return replace(run, outcome=JobRunOutcome.FAILED, reason=f"lost with its host {run.host}")
@@ -297,7 +315,7 @@ class _JobDecision:
     # Time
 
     def check_schedule(self) -> None:
-        """Handle the times of the schedule that have passed."""
+        """Queue a run for the scheduled times that have passed, or record them as missed."""
         spec, now, record = self._rules.spec, self._now.wall, self._record
         if record.paused:
             return
@@ -338,7 +356,10 @@ class _JobDecision:
         return format_schedule_time(at, self._rules.zone)
 
     def _enqueue_run(self, due: DueRun) -> None:
-        """Queue a run for its start. At most one waits, and stands for all that become due meanwhile."""
+        """Queue a due run, according to the job's policy for overlapping runs.
+
+        At most one run waits, and stands for all that become due meanwhile.
+        """
         if (run := self._record.current_run) is not None:
             match self._rules.spec.overlapping:
                 case OverlappingRuns.SKIP:
@@ -363,7 +384,7 @@ class _JobDecision:
             self._stop_member(_describe_overdue(limit_s))
 
     def start_due_run(self) -> None:
-        """Put a run that is due into the record, and start its process once the record is safe."""
+        """Record a due run in the job's history, and start its process once the history is safely stored."""
         due, can_start = self._record.due, self.group.phase is AgentPhase.RUNNING and not self._has_live_process
         if due is not None and self._record.current_run is None:
             is_late = due.at is not None and not due.is_patient and self._now.wall >= due.at + MAX_START_DELAY_S

@@ -1,4 +1,4 @@
-"""The times of a cron expression. Times are seconds since the epoch.
+"""Computes the times at which a cron expression is due, in seconds since the epoch.
 
 cronsim reads the expression as Debian's cron does. The rules for daylight saving are ours, because cron runs
 `0 */2 * * *` and `*/5 2 * * *` twice in the hour that repeats:
@@ -21,7 +21,7 @@ _HOURS_PER_DAY: Final = 24
 
 
 def find_next_time(schedule: str, after: float, zone: tzinfo) -> float | None:
-    """Return the first time of a schedule after a moment; None: there is none within 50 years.
+    """Return the first time of a cron schedule after `after`, or None if there is none within 50 years.
 
     Raises:
         cronsim.CronSimError: the schedule is no cron expression.
@@ -38,7 +38,10 @@ def find_next_time(schedule: str, after: float, zone: tzinfo) -> float | None:
 
 
 def _find_first_moment(time_of_day: datetime, zone: tzinfo) -> float:
-    """Return the first moment at which the clocks of a zone show this time or a later one."""
+    """Convert a local time to a timestamp, taking the first one if daylight saving repeats or skips it.
+
+    That is the first moment at which the clocks of the zone show this time or a later one.
+    """
     local = time_of_day.replace(tzinfo=zone, fold=0)
     while local.astimezone(UTC).astimezone(zone).replace(tzinfo=None) != local.replace(tzinfo=None):
         local = local.replace(second=0) + timedelta(minutes=1)

@@ -1,4 +1,4 @@
-"""The keys of an agent."""
+"""The configuration keys of an agent."""
 
 # ruff: noqa: FBT003 - the first argument of a declaration is its default
 
@@ -63,7 +63,7 @@ from quaestor_actors.core.spec import (
 
 
 class FloatingKeys(SectionKeys):
-    """The keys of an agent's `floating`."""
+    """The configuration keys in an agent's `floating` section."""
 
     count: ConfigKey[PositiveProcessCount] = ConfigKey(
         1, "in `floating`: the number of members on all hosts together", fills={Floating: "count"}
@@ -79,7 +79,7 @@ class FloatingKeys(SectionKeys):
 
 
 class AgentKeys(SectionKeys):
-    """The keys of one of the `agents`, in either file."""
+    """The configuration keys of one entry in `agents`, in the cluster's or the balancer's file."""
 
     agent_type: ConfigKey[Name | None] = ConfigKey(
         None,
@@ -518,10 +518,13 @@ class AgentKeys(SectionKeys):
 
 
 PROBE_KEYS: Final = {"probePath": ProbeKind.HTTP, "probeCommand": ProbeKind.EXEC}
-"""The keys that belong to one kind of health check."""
+"""The kind of health check that each probe-specific configuration key requires, by key."""
 
 JOB_KEYS: Final = frozenset(key.name for key in AgentKeys.list_keys() if key.only_for is AgentKind.JOB)
-"""The keys of an agent that need `schedule`. A one-off step may have `maxRunSeconds` too."""
+"""The configuration keys that only jobs (agents with a `schedule`) may have.
+
+A one-off step may have `maxRunSeconds`, too.
+"""
 
 SERVICE_KEYS: Final = frozenset(key.name for key in AgentKeys.list_keys() if key.only_for is AgentKind.SERVICE)
-"""The keys of an agent that have no meaning beside `schedule`."""
+"""The configuration keys that do not apply to jobs (agents with a `schedule`)."""

@@ -1,4 +1,7 @@
-"""The keys of `loadBalancerConfig`. Each change of them replaces the balancer, and no member."""
+"""The configuration keys of `loadBalancerConfig`.
+
+A change to any of them replaces the balancer, but no member.
+"""
 
 # ruff: noqa: FBT003 - the first argument of a declaration is its default
 

@@ -1,4 +1,4 @@
-"""The form in which a key is declared."""
+"""The classes with which configuration keys are declared."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ ValueT_co = TypeVar("ValueT_co", covariant=True)
 
 
 class ChangeEffect(Enum):
-    """What a new value of a key does to the members or user actors that run."""
+    """The effect that changing a configuration key has on running members or user actors."""
 
     KEEP = auto()
-    """They keep running."""
+    """The members or actors keep running when the key changes."""
     REPLACE = auto()
-    """They are replaced, because they were started with the value."""
+    """The members or actors are replaced when the key changes, because they were started with its value."""
     REFUSE = auto()
     """The running cluster refuses the change."""
 
@@ -28,19 +28,19 @@ class PlanDisplay(Enum):
     PLAIN = auto()
     OCTAL = auto()
     COMMAND_LINE = auto()
-    """As a text in which passwords are masked."""
+    """The plan shows the value as a text in which passwords are masked."""
     SECRET = auto()
     SECRET_BY_NAME = auto()
-    """As a mapping whose values are masked."""
+    """The plan shows the value as a mapping whose values are masked."""
     ENV_FILE = auto()
     RLIMITS = auto()
     ENDPOINTS = auto()
     BY_NAME = auto()
-    """As a mapping, made from pairs or from specifications that have a name."""
+    """The plan shows the value as a mapping by name, made from pairs or from named specifications."""
 
 
 class AgentKind(Enum):
-    """The kinds of agents, which `schedule` tells apart."""
+    """The kind of an agent: a job if it has a `schedule`, otherwise a service."""
 
     SERVICE = auto()
     JOB = auto()
@@ -48,31 +48,46 @@ class AgentKind(Enum):
 
 @dataclass(eq=False, repr=False, slots=True)
 class ConfigKey(Generic[ValueT_co]):
-    """The declaration of a key, as an attribute of a `SectionKeys` class. Its annotation has the type of the value."""
+    """The declaration of one configuration key, used as an attribute of a `SectionKeys` class.
+
+    The attribute's annotation has the type of the value.
+    """
 
     default: ValueT_co
-    """The value if the key is missing. Checks report a missing required key, because they know its place."""
+    """The value that applies if the key is missing.
+
+    A missing required key is reported by the checks, because they know its place.
+    """
     meaning: str
-    """The description for the reference and for editors, in Markdown. Keys with the same one share a row."""
+    """The key's description in Markdown, for the configuration reference and for editors.
+
+    Keys with the same description share a row of the reference.
+    """
     _: KW_ONLY
     name: str = ""
-    """The spelling in the files; by default the attribute's name in camel case."""
+    """The key's name in configuration files, by default the attribute's name in camel case."""
     default_text: str = ""
-    """The default in the words of the reference, where `default` does not tell what happens."""
+    """The text that the reference shows as the default, where `default` itself would not explain it."""
     fills: Mapping[type, str] = field(default_factory=dict)
-    """The field that holds the value, for each class of specification that has one. Plans name it after the key."""
+    """The name of the specification field that receives the key's value, by specification class.
+
+    Plans show that field under the key's name.
+    """
     unit: int = 1
-    """The factor from the key's unit to that of the field, such as `BYTES_PER_MEGABYTE`."""
+    """The factor that converts the key's value to the specification's unit, such as `BYTES_PER_MEGABYTE`."""
     is_zero_unset: bool = False
-    """Whether the field has None for the value 0."""
+    """Whether a configured value of 0 means "not set", and becomes None in the specification."""
     effect: ChangeEffect = ChangeEffect.KEEP
     display: PlanDisplay = PlanDisplay.PLAIN
     only_for: AgentKind | None = None
-    """The only kind of agent that may have the key; None: every kind."""
+    """The only kind of agent that may have the key, or None if every kind may."""
     section: type[SectionKeys] | None = None
-    """The keys of the mapping that is the value, or of each named mapping in it; None: the value has no keys."""
+    """The class that declares the nested keys of this key's value, or None if it has no nested keys.
+
+    They are the keys of the mapping that is the value, or of each named mapping in it.
+    """
     attribute: str = field(init=False)
-    """The name of the attribute that has the value."""
+    """The name of the `SectionKeys` attribute that holds this key's value."""
 
     def __set_name__(self, owner: type, attribute: str) -> None:
         first, *others = attribute.split("_")
@@ -84,7 +99,7 @@ class ConfigKey(Generic[ValueT_co]):
         return self.default
 
     def format_default(self) -> str:
-        """Return the default as the reference shows it; empty: there is none."""
+        """Return the key's default as the configuration reference shows it, or "" if there is none."""
         match self.default_text or self.default:
             case bool(truth):
                 return str(truth).lower()
@@ -97,7 +112,10 @@ class ConfigKey(Generic[ValueT_co]):
 
 
 class SectionKeys:
-    """The keys of one mapping in a configuration file. A subclass declares them, and an instance has their values."""
+    """The base class for the keys of one section of a configuration file.
+
+    A subclass declares the keys, and an instance holds their values.
+    """
 
     def __init__(self, **values: object) -> None:
         vars(self).update(values)
@@ -105,13 +123,13 @@ class SectionKeys:
     @classmethod
     @cache
     def list_keys(cls) -> tuple[ConfigKey[object], ...]:
-        """Return the declarations, in their order."""
+        """Return the declarations of this section's keys, in the order of their definition."""
         return tuple(each for each in vars(cls).values() if isinstance(each, ConfigKey))
 
     @classmethod
     @cache
     def list_key_names(cls) -> tuple[str, ...]:
-        """Return the keys in the spelling of the files."""
+        """Return the names of this section's keys, as written in configuration files."""
         return tuple(key.name for key in cls.list_keys())
 
     @classmethod
@@ -123,19 +141,22 @@ class SectionKeys:
     @classmethod
     @cache
     def find_list_valued_keys(cls) -> frozenset[str]:
-        """Return the keys that take a list, in the spelling of the files."""
+        """Return the names of the keys that take a list, as written in configuration files."""
         return frozenset(key.name for key in cls.list_keys() if isinstance(key.default, tuple))
 
     @classmethod
     @cache
     def find_keys_by_field(cls, spec_class: type) -> Mapping[str, ConfigKey[object]]:
-        """Return the key of each field that these keys fill in a class of specification."""
+        """Return the configuration key that sets each field of a specification class, by field name."""
         return {key.fills[spec_class]: key for key in cls.list_keys() if spec_class in key.fills}
 
     def find_non_default_keys(self) -> frozenset[str]:
-        """Return the keys whose values differ from their defaults, in the spelling of the files."""
+        """Return the names of the keys whose values differ from their defaults, as written in the files."""
         return frozenset(key.name for key in self.list_keys() if getattr(self, key.attribute) != key.default)
 
     def with_values(self, **values: object) -> Self:
-        """Return a copy with other values, by the names of their attributes. They are not validated."""
+        """Return a copy with some values replaced, without validating them.
+
+        The values are given by the names of their attributes.
+        """
         return type(self)(**{**vars(self), **values})

@@ -1,4 +1,4 @@
-"""All classes that declare keys."""
+"""The list of all classes that declare configuration keys."""
 
 from __future__ import annotations
 

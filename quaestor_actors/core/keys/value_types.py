@@ -1,4 +1,4 @@
-"""The types of the keys' values.
+"""The types of the values of configuration keys.
 
 A number has its `Bounds`. A type with a label has a rule of its own in `quaestor_actors.config.keys.value_rules`.
 """
@@ -12,7 +12,7 @@ from quaestor_actors.core.spec import MAX_MEMBERS, Condition
 
 
 class Bounds(NamedTuple):
-    """The range of a number."""
+    """The allowed range of a numeric configuration value."""
 
     minimum: int
     maximum: int
@@ -83,6 +83,12 @@ WebAddress = Annotated[str, "web address"]
 Conditions = Annotated[Mapping[str, Condition], "conditions"]
 Endpoint = Annotated[tuple[str, int], "endpoint"]
 Subsection = Mapping[str, object]
-"""A mapping whose keys are validated later, against the `section` of its key."""
+"""The type of a nested configuration mapping, whose keys are validated in a later pass.
+
+They are validated against the `section` of its key.
+"""
 SwitchedSubsection = Annotated[Subsection | None, "subsection or boolean"]
-"""A `Subsection`, for which `true` stands for an empty one, and `false` for none."""
+"""The type of a nested configuration mapping that may also be written as a boolean.
+
+`true` stands for an empty `Subsection`, and `false` for none.
+"""

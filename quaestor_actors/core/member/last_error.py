@@ -17,9 +17,12 @@ if TYPE_CHECKING:
     from quaestor_actors.util.json_types import JsonObject
 
 _MAX_TRAILING_LINES = 3
-"""The maximum number of lines without a level after an error: the rest of its message, or hints."""
+"""The maximum number of lines without a log level that may follow the line with the error.
+
+They are the rest of its message, or hints.
+"""
 _MAX_ERROR_AGE_S = 10
-"""The seconds before the last line from which an error is too old to be why the program has ended."""
+"""The maximum seconds between an error line and the last line for it to count as the exit's cause."""
 
 
 class _LineKind(Enum):
@@ -27,18 +30,18 @@ class _LineKind(Enum):
     ORDINARY = auto()
     """The line shows that the program works normally."""
     OTHER = auto()
-    """Part of a message, a hint or a warning."""
+    """The line is a warning, a hint, or the continuation of a message."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _ParsedLine:
-    """What a line says, without the time and the level in front of it."""
+    """A line of a program's output, split into its time, its kind and its text."""
 
     kind: _LineKind
     text: str
     day: str = ""
     second_of_day: int | None = None
-    """The line's time, in seconds since midnight; None: the line has no time."""
+    """The line's time in seconds since midnight, or None if the line has no time."""
 
 
 # The beginnings of lines in logs
@@ -58,30 +61,39 @@ _LEVEL_PATTERN = re.compile(
     rf"(?:[\[(<](?i:(?P<quoted>{_ERROR_LEVELS}|{_ORDINARY_LEVELS}|WARN|WARNING))[\])>]"
     rf"|(?P<plain>{_ERROR_LEVELS}|{_ORDINARY_LEVELS}|WARN|WARNING)(?=[\s:|]|$))[\s:|-]*"
 )
-"""The level, after at most three words such as the name of the logger."""
+"""The pattern of a line's log level, which may follow up to three words such as the logger's name."""
 _LOGFMT_FIELD = re.compile(r'(?:^|\s)(level|lvl|severity|msg|message|err|error)=("(?:[^"\\]|\\.)*"|[^\s"]+)')
 _PINO_ERROR, _PINO_WARNING = 50, 40
-"""Numbers of levels that programs for Node.js write."""
+"""The numeric log levels that the Node.js logger pino writes."""
 
 # Lines of stacks
 
 _PYTHON_FRAME = re.compile(r'\s+File ".*", line \d+')
-"""A frame of a Python stack. The exception follows below the last one, whatever its class is called."""
+"""The pattern of a frame in a Python traceback.
+
+The exception follows below the last frame, whatever its class is called.
+"""
 _MAX_FRAME_LINES = 5
-"""The number of lines that Python may write for a frame: the place, the source, and carets below it."""
+"""The maximum number of lines that Python writes for one frame of a traceback.
+
+They are the place, the source, and the carets below it.
+"""
 _STACK_DETAIL = re.compile(
     r"\s|$|goroutine \d|created by |exit status \d|Node\.js v|note: |\[signal |#\d+ |Stack trace:|stack backtrace:"
     r"|Emitted '\w+' event on |Require stack:|- /|\W+$"
 )
-"""Frames, closing brackets and hints: they belong to an error above them."""
+"""The pattern of stack frames, closing brackets and hints, which belong to an error above them."""
 _EXCEPTION_GROUP_MARGIN = re.compile(r"\s+\| ")
-"""The margin of a Python exception group."""
+"""The pattern of the `|` margin in the traceback of a Python exception group."""
 _CPP_WHAT_PREFIX = re.compile(r"\s+what\(\):\s")
 """Matches the indented prefix with which C++ prints the message of an exception."""
 _ERROR_PREAMBLE = re.compile(
     r"Caused by: |Unhandled exception\. |Exception in thread \"[^\"]*\" |thread '.* panicked at .*:$"
 )
-"""The beginning of a line, or the line before an error, that says no more than that there is one."""
+"""The pattern of phrases that only introduce an error, such as `Caused by:`.
+
+They are at the beginning of the error's line, or on the line before it.
+"""
 
 # Words
 
@@ -104,7 +116,7 @@ _SHUTDOWN_WORDS = re.compile(
 
 
 def find_error_line(lines: Sequence[str]) -> str:
-    """Return the line that names the error with which a program has ended; empty if no line does.
+    """Return the line of a program's output that names the error that ended it, or "" if none does.
 
     Args:
         lines: the last output, the oldest line first, with its indentation and without colours.
@@ -189,7 +201,7 @@ def _is_long_before(line: _ParsedLine, last: _ParsedLine) -> bool:
 
 
 def _parse_fields(line: str) -> JsonObject | None:
-    """Return the fields of a line in JSON or logfmt; None if it is neither."""
+    """Return the fields of a log line in JSON or logfmt, or None if it is in neither format."""
     if line.startswith("{"):
         try:
             document = json.loads(line)
@@ -218,12 +230,15 @@ def _ends_stack(lines: Sequence[str], number: int) -> bool:
 
 
 def _is_go_frame(lines: Sequence[str], number: int) -> bool:
-    """Return whether a line is a function in a stack of Go: its place follows, indented."""
+    """Return whether a line is the function name of a frame in a Go stack trace.
+
+    The frame's place follows in the next line, indented.
+    """
     return number + 1 < len(lines) and lines[number + 1].startswith("\t") and ".go:" in lines[number + 1]
 
 
 def _complete_error_text(text: str, lines: Sequence[str], number: int) -> str:
-    """Return an error without its announcement, and with the next line if it only announces that."""
+    """Return an error line without its preamble, joined with the next line if it ends with a colon."""
     text = text.strip()
     following = lines[number + 1].strip() if text.endswith(":") and number + 1 < len(lines) else ""
     found = _ERROR_PREAMBLE.match(text)

@@ -71,9 +71,15 @@ from quaestor_actors.core.spec import BYTES_PER_MEGABYTE, SECONDS_PER_HOUR
 from quaestor_actors.core.states import MemberState
 
 KILL_RETRY_S = 1.0
-"""The seconds after SIGKILL at which a surviving process is killed again; nothing else can be done about it."""
+"""The seconds after which SIGKILL is sent again to a process that has survived it.
+
+Nothing else can be done about such a process.
+"""
 RECYCLING_SPREAD = 0.1
-"""The fraction by which the recycling interval varies at random, as in the original."""
+"""The fraction by which the recycling interval varies at random.
+
+The original does the same.
+"""
 
 _SIGTERM_REASON = "killed by SIGTERM"
 """The exit reason of a process that got the stop signal, and ended at once."""
@@ -82,7 +88,7 @@ _SIGTERM_REASON = "killed by SIGTERM"
 def decide_member(  # noqa: C901, PLR0911, PLR0912 - a table
     member: SupervisedMember, fact: Fact, now: float, rules: MemberRules, random_draw: float
 ) -> MemberTransition:
-    """Return the member after a fact, and the effects that the fact calls for, in order.
+    """Apply an event to a member, and return its new state and the effects to perform in order.
 
     Args:
         member: its state before.
@@ -243,14 +249,17 @@ def _on_foreign_process_found(
 
 
 def _on_port_held(member: SupervisedMember, fact: PortHeld, now: float, rules: MemberRules) -> SupervisedMember:
-    """Give the member that has the port the time to stop."""
+    """Defer a member's start until the other member that has its port has had the time to stop."""
     extra_time_s = rules.drain_s + rules.shutdown_deadline_s
     deferred = StartDeferred(incarnation=fact.incarnation, reason=fact.reason, extra_time_s=extra_time_s)
     return _defer_start(member, deferred, now, rules)
 
 
 def _defer_start(member: SupervisedMember, fact: StartDeferred, now: float, rules: MemberRules) -> SupervisedMember:
-    """Let a member wait for its process. Its time limits count anew whenever it waits for something else."""
+    """Return a starting member marked as waiting before its process can be spawned.
+
+    Its time limits start again whenever it waits for something else.
+    """
     if member.state is not MemberState.STARTING or not _awaits_process(member, fact.incarnation):
         return member
     since = member.since if fact.reason == member.check else now
@@ -269,7 +278,10 @@ def _on_spawn_failed(
 
 
 def _on_cpu_wait(member: SupervisedMember, fact: CpuWaitMeasured, rules: MemberRules) -> SupervisedMember:
-    """Give a starting member the time back that others have taken: a hundred members may start at the same moment."""
+    """Extend a starting member's deadline by the time that it has waited for a CPU.
+
+    A hundred members may start at the same moment.
+    """
     if member.state is not MemberState.STARTING or fact.incarnation != member.incarnation or member.deadline is None:
         return member
     fair = member.since + rules.startup_deadline_s + fact.waited_s
@@ -295,7 +307,7 @@ def _on_start_overdue(member: SupervisedMember, now: float, rules: MemberRules, 
 def _enter_serving(
     member: SupervisedMember, reason: str, now: float, rules: MemberRules, random_draw: float
 ) -> MemberTransition:
-    """Return the member in service: discoverable, unless an operator has drained it.
+    """Move a member to the serving state and register it, unless an operator has drained it.
 
     A good health check resets the count of failed starts. Without health checks they still count.
     """
@@ -311,7 +323,7 @@ def _enter_serving(
 
 
 def _compute_serving_deadline(member: SupervisedMember, rules: MemberRules) -> float | None:
-    """Return when time alone next changes a member that serves.
+    """Return the next time at which a serving member must be checked, or None if there is none.
 
     By then its failures are reset, or its process is too old, or it was busy for too long.
     """
@@ -322,7 +334,7 @@ def _compute_serving_deadline(member: SupervisedMember, rules: MemberRules) -> f
 
 
 def _reset_failures_if_stable(member: SupervisedMember, now: float, rules: MemberRules) -> SupervisedMember:
-    """Return the member without its failures if it has served for the stable period."""
+    """Return the member with its failure counts reset if it has served for the stable period."""
     is_stable = member.state in HEALTHY_STATES and now >= member.since + rules.backoff.stable_s
     return _reset_failure_counts(member) if member.failures and is_stable else member
 
@@ -379,7 +391,10 @@ def _on_drain_requested(
 
 
 def _enter_drained(member: SupervisedMember, reason: str, now: float, rules: MemberRules) -> MemberTransition:
-    """Return the member out of discovery; its reason will tell the operator when its requests have finished."""
+    """Move a member to the drained state, and remove it from discovery.
+
+    Its reason will tell the operator when its requests have finished.
+    """
     drained = _enter_state(member, MemberState.DRAINED, reason, now, None)
     drained = replace(drained, idle_watched=True, deadline=_compute_serving_deadline(drained, rules))
     return drained, (*_build_deregister_effects(drained), _build_idle_watch(drained))
@@ -412,7 +427,7 @@ def _on_became_idle(member: SupervisedMember, fact: BecameIdle, now: float, rule
 
 
 def _compute_recycle_time(member: SupervisedMember, now: float, rules: MemberRules, random_draw: float) -> float | None:
-    """Return when a process that serves from now on is too old; None: never."""
+    """Return the time at which a process that serves from now on is due for recycling, or None if never."""
     if rules.recycling_interval_s <= 0 or member.foreign:
         return None
     return now + rules.recycling_interval_s * compute_jitter_factor(
@@ -490,7 +505,10 @@ def _on_healthy(
 
 
 def _on_busy(member: SupervisedMember, now: float, rules: MemberRules, random_draw: float) -> MemberTransition:
-    """Leave a member alone that works and has no time for its check; balancers see for themselves how full it is."""
+    """Handle a health check that finds a member busy, by leaving it running for a limited time.
+
+    Balancers see for themselves how full it is.
+    """
     if member.busy_since is None:
         member = replace(member, busy_since=now)
     match member.state:
@@ -513,7 +531,7 @@ def _describe_busy(member: SupervisedMember, rules: MemberRules) -> str:
 
 
 def _compute_stuck_time(member: SupervisedMember, rules: MemberRules) -> float | None:
-    """Return when a busy member has made no progress for too long; None: it is not busy."""
+    """Return the time at which a busy member counts as unhealthy, or None if it is not busy."""
     return member.busy_since + rules.max_busy_s if member.busy_since is not None and rules.has_health_check else None
 
 
@@ -537,7 +555,7 @@ def _enter_degraded(member: SupervisedMember, now: float, timeout_s: float) -> M
 def _on_degraded_deadline(
     member: SupervisedMember, now: float, rules: MemberRules, random_draw: float
 ) -> MemberTransition:
-    """Judge a member whose time to recover is over, or have it checked again."""
+    """Handle a degraded member's deadline by declaring it unhealthy or checking its health again."""
     if member.health is Health.BUSY:
         if _is_stuck(member, now, rules):
             return _on_stuck(member, now, rules, random_draw)
@@ -610,7 +628,10 @@ def _on_replace_requested(
 def _take_out_of_service(
     member: SupervisedMember, reason: str, now: float, rules: MemberRules, *, force: bool = False
 ) -> MemberTransition:
-    """Take a member out of service: stop its process, or let it go if the cluster did not start it."""
+    """Take a member out of service by stopping its process, or by releasing a foreign process.
+
+    A process that the cluster did not start keeps running.
+    """
     if not member.foreign:
         return _begin_stop(member, reason, now, rules, force=force)
     released = f"{reason}; its process is not this cluster's and keeps running"
@@ -624,7 +645,9 @@ def _take_out_of_service(
 def _begin_stop(
     member: SupervisedMember, reason: str, now: float, rules: MemberRules, *, force: bool
 ) -> MemberTransition:
-    """Begin to stop a process of this cluster.
+    """Begin to stop a member's process: deregister it, then drain, signal or kill it.
+
+    The process must be one that this cluster has started.
 
     Only a process that has served and still answers may have requests to finish. A process that hangs is killed at
     once: it would not react to the stop signal.
@@ -701,7 +724,10 @@ def _on_process_exited(
 
 
 def _with_output(reason: str, fact: ProcessExited, *, was_asked: bool) -> str:
-    """Return why a process has ended, with its own words. Its error comes first: an operator needs that most."""
+    """Return the reason for a process's exit, combined with its error line or its last output.
+
+    The error comes first, because an operator needs that most.
+    """
     if fact.error and not was_asked:
         return f"{fact.error}; {reason}"
     return f"{reason} (last output: {fact.output})" if fact.output else reason
@@ -722,7 +748,7 @@ def _apply_restart_policy(
     *,
     is_normal: bool = False,
 ) -> MemberTransition:
-    """Return the member without its process, and what follows by its restart type."""
+    """Handle the end of a member's process by restarting or stopping the member, per its restart type."""
     effects = _build_withdraw_effects(member)
     if not member.wanted:
         stopped = _enter_state(_forget_process(member), member.afterwards, reason, now, None)
@@ -804,7 +830,9 @@ def _on_deadline_passed(
 def resume_member(
     member: SupervisedMember, *, is_alive: bool, now: float, rules: MemberRules, random_draw: float
 ) -> MemberTransition:
-    """Return a member of a supervisor that died, and the effects that bring its process in line with its state.
+    """Resume supervising a member after its supervisor has died.
+
+    Return the member, and the effects that bring its process in line with its state.
 
     The predecessor may have performed any of these effects already.
 

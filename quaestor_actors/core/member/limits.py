@@ -1,4 +1,4 @@
-"""The limits of a member's memory and CPUs, as the name and the files of its control group (cgroup v2).
+"""Converts a member's memory and CPU limits to the name and the files of its cgroup (v2).
 
 The name of a group contains its limits. So a launcher can put them back in force without any state file, also for a
 member that was started with an earlier configuration.
@@ -15,14 +15,19 @@ from typing import Final
 from quaestor_actors.core.spec import BYTES_PER_MEGABYTE
 
 LAUNCHER_GROUP: Final = "quaestor-launcher"
-"""The group of the launcher, its actors, and members without limits; the groups of other members are beside it.
+"""The name of the cgroup for the launcher, its actors, and members without limits.
+
+The cgroups of the other members are its siblings.
 
 The kernel gives controllers only to the children of a group that has no processes itself ("No Internal Process
 Constraint" in its cgroup-v2 document).
 """
 
 _CPU_PERIOD_US: Final = 100_000
-"""The kernel's default period: in each, a group gets its quota of CPU time, and then waits."""
+"""The length in microseconds of the period for a cgroup's CPU quota, which is the kernel's default.
+
+In each period a cgroup gets its quota of CPU time, and then waits.
+"""
 _MAX_LABEL_LENGTH: Final = 100
 _GROUP_NAME_PATTERN: Final = re.compile(
     r"member-.*-(?P<cluster>[0-9a-f]{8})-[0-9a-f]{8}-m(?P<memory>[0-9]+)-c(?P<quota>[0-9]+)"
@@ -30,7 +35,7 @@ _GROUP_NAME_PATTERN: Final = re.compile(
 
 
 class CgroupController(StrEnum):
-    """A part of the kernel that enforces one kind of limit."""
+    """A cgroup controller, which is the part of the kernel that enforces one kind of limit."""
 
     MEMORY = "memory"
     CPU = "cpu"
@@ -43,14 +48,17 @@ class CgroupController(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CgroupLimits:
-    """The limits of one member with all its children, in the kernel's units; 0: no limit."""
+    """The memory and CPU limits of one member with all its children, where 0 means no limit.
+
+    They are in the kernel's units.
+    """
 
     memory_bytes: int = 0
     quota_us: int = 0
 
     @classmethod
     def from_spec_values(cls, memory_bytes: int | None, cpus: float | None) -> CgroupLimits:
-        """Return the limits for the values of a specification."""
+        """Return the cgroup limits for an agent's configured memory limit and number of CPUs."""
         return cls(memory_bytes=memory_bytes or 0, quota_us=round((cpus or 0) * _CPU_PERIOD_US))
 
     @property
@@ -60,7 +68,7 @@ class CgroupLimits:
         return tuple(controller for controller, value in values.items() if value)
 
     def build_control_files(self, controller: CgroupController) -> dict[str, str]:
-        """Return the files of a group that enforce one of the limits, with their contents."""
+        """Return the contents of the cgroup files that enforce one controller's limit, by file name."""
         if controller is CgroupController.CPU:
             return {"cpu.max": f"{self.quota_us} {_CPU_PERIOD_US}"}
         return {
@@ -73,7 +81,7 @@ class CgroupLimits:
 
 
 def build_cgroup_name(limits: CgroupLimits, *, cluster: str, member: str, environment_tag: str) -> str:
-    """Return the name of the group for one process of a member.
+    """Return the name of the cgroup for one process of a member.
 
     Args:
         limits: the limits of the member.
@@ -87,7 +95,7 @@ def build_cgroup_name(limits: CgroupLimits, *, cluster: str, member: str, enviro
 
 
 def parse_cgroup_name(name: str, *, cluster: str) -> CgroupLimits | None:
-    """Return the limits in the name of a group; None: it is not the group of a member of this cluster."""
+    """Return the limits encoded in a cgroup's name, or None if it is not for a member of this cluster."""
     found = _GROUP_NAME_PATTERN.fullmatch(name)
     if found is None or found["cluster"] != _compute_digest(cluster):
         return None
@@ -99,7 +107,7 @@ def _compute_digest(text: str) -> str:
 
 
 def explain_oom_kill(limits: CgroupLimits, events: str) -> str | None:
-    """Return the reason of a member's end if its own limit has killed it; else None.
+    """Return the exit reason for a member that was killed at its own memory limit, else None.
 
     Args:
         limits: of its group.

@@ -1,4 +1,4 @@
-"""Tells the processes of members from the processes that members have started.
+"""Distinguishes the main process of a member from the processes that it has started.
 
 Each member has an environment tag. Everything that it starts inherits that tag: Jupyter's kernels, Airflow's tasks,
 programs under `setsid`. Such a process may have a session of its own, and may outlive the member. So each member also
@@ -20,44 +20,58 @@ _PID_BITS = 22
 
 
 def compute_rlimit_tag(pid: int, environment_tag: str) -> int:
-    """Return the rlimit tag of a member's process."""
+    """Return the number that identifies a member's main process, from its pid and its environment tag.
+
+    This number is the member's rlimit tag.
+    """
     return zlib.crc32(environment_tag.encode(errors="replace")) << _PID_BITS | pid
 
 
 def is_tag_of_process(rlimit_tag: int, pid: int) -> bool:
-    """Return whether an rlimit tag names this process."""
+    """Return whether an rlimit tag, which identifies a member's main process, encodes this pid."""
     return rlimit_tag & ((1 << _PID_BITS) - 1) == pid
 
 
 def matches_environment_tag(rlimit_tag: int, environment_tag: str) -> bool:
-    """Return whether an rlimit tag is that of the process with this environment tag, or was inherited from it."""
+    """Return whether a process's rlimit tag was computed from a given environment tag.
+
+    That holds for the member with this environment tag, and for processes that have inherited its rlimit tag.
+    """
     return rlimit_tag >> _PID_BITS == compute_rlimit_tag(0, environment_tag) >> _PID_BITS
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TaggedProcess:
-    """A live process that leads a session and has a member's environment tag."""
+    """A live session leader whose environment marks it as a member, or as a descendant of one."""
 
     process: ProcessId
     environment_tag: str
-    """The environment tag, which ends with the member's name, incarnation and port."""
+    """The text in the process's environment that identifies its member.
+
+    It ends with the member's name, incarnation and port.
+    """
     rlimit_tag: int
-    """The rlimit tag; any number if the process has none, as when an older version has started the member."""
+    """The number in the process's resource limits that identifies its member's main process.
+
+    It may be any number if the process has no such tag, as when an older version has started the member.
+    """
     command: tuple[bytes, ...]
 
     @property
     def is_member(self) -> bool:
-        """Whether the rlimit tag names this process."""
+        """Whether this is a member's main process, and not a descendant that has inherited its tags."""
         return self.rlimit_tag == compute_rlimit_tag(self.process.pid, self.environment_tag)
 
     @property
     def has_rlimit_tag(self) -> bool:
-        """Whether the process has an rlimit tag, its own or an inherited one, that matches its environment tag."""
+        """Whether the process's rlimit tag, its own or an inherited one, matches its environment tag."""
         return matches_environment_tag(self.rlimit_tag, self.environment_tag)
 
 
 def select_member_processes(processes: Iterable[TaggedProcess]) -> list[TaggedProcess]:
-    """Return the processes that a supervisor has started, the oldest first.
+    """Return the main processes of members among tagged processes, the oldest first.
+
+    They are the processes that a supervisor has started.
 
     If no process with an environment tag has an rlimit tag, the oldest one counts as the member. There is one
     exception: a later process of that member runs another program. Then the member has ended, and this process is one
@@ -82,7 +96,10 @@ def select_member_processes(processes: Iterable[TaggedProcess]) -> list[TaggedPr
 
 
 def parse_agent_and_member(environment_tag: str) -> tuple[str, str]:
-    """Return the agent and the member in an environment tag, which may contain spaces; empty if it is not ours."""
+    """Return the agent and member names from a process's environment tag, or "" twice for a foreign tag.
+
+    The tag may contain spaces.
+    """
     # The agent's state file, the member, its incarnation and its port.
     parts = re.fullmatch(r"([^/]+)\.json (\1/[0-9]+) [0-9]+ [0-9]+", environment_tag, re.DOTALL)
     return (parts[1], parts[2]) if parts else ("", "")
@@ -93,6 +110,9 @@ def _get_member_key(each: TaggedProcess) -> str:
 
 
 def _normalize_command(each: TaggedProcess) -> list[bytes]:
-    """Return the command without the port, which may change with each start."""
+    """Return a process's command line with its port replaced by `{Port}`.
+
+    The port may change with each start.
+    """
     port = each.environment_tag.rpartition(" ")[2].encode()
     return [argument.replace(port, b"{Port}") for argument in each.command]

@@ -21,16 +21,16 @@ class Health(StrEnum):
     NOT_SERVING = "not_serving"
     """The service itself says that it cannot serve."""
     BUSY = "busy"
-    """No answer within the deadline, but the server accepts connections: it works, and has no time for the check."""
+    """The server accepts connections, but is too busy to answer the health check in time."""
     TIMEOUT = "timeout"
-    """Connected, and no answer within the deadline: the process hangs."""
+    """The server is connected, but does not answer the health check in time, so the process hangs."""
     UNREACHABLE = "unreachable"
-    """No connection. That may pass while the process lives."""
+    """The health check cannot connect to the server, which may be temporary while the process lives."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberRules:
-    """The durations, limits and restart rules of an agent's members. Seconds and bytes."""
+    """The timeouts, limits and restart rules of an agent's members, in seconds and bytes."""
 
     startup_deadline_s: float = 8.0
     response_timeout_s: float = 5.0
@@ -38,7 +38,10 @@ class MemberRules:
     drain_s: float = 0.0
     startup_retries: int = 25
     waits_for_hosts: bool = False
-    """Whether a member serves only together with those of other hosts, so that a late start has not failed."""
+    """Whether a member can serve only together with members on other hosts.
+
+    If so, a late start does not count as failed.
+    """
     has_health_check: bool = True
     """Whether members have a health check. Without one, a member serves as long as its process lives."""
     probe_interval_s: float = 30.0
@@ -46,7 +49,10 @@ class MemberRules:
     max_busy_s: float = 600.0
     """The seconds without an answer to a health check after which a busy member is unhealthy."""
     can_detect_busy: bool = False
-    """Whether the health check tells busy members from hung ones. A hung one cannot react, and is killed at once."""
+    """Whether the health check can distinguish busy members from hung ones.
+
+    A hung member cannot react, and is killed at once.
+    """
     restart: RestartType = RestartType.PERMANENT
     backoff: Backoff = field(default_factory=Backoff)
     recycling_interval_s: float = 0.0
@@ -56,20 +62,32 @@ class MemberRules:
     auto_shutdown: AutoShutdown = AutoShutdown.NEVER
     essential: bool = False
     start_concurrency: int | None = None
-    """The most members that may be starting at the same time; None: all."""
+    """The maximum number of members that may be starting at the same time, or None for no limit."""
     needs_start_slot: bool = False
-    """Whether the agent's members also wait for starting members of other agents."""
+    """Whether the agent's members count against the limit on concurrent starts that all agents share."""
     max_unavailable: int = 1
     max_surge: int = 0
-    """How many members may have a successor, which serves before the old process ends; 0: none."""
+    """The maximum number of members that may have a successor at the same time.
+
+    A successor serves before the old process ends. With 0, members get no successors.
+    """
     settle_s: float = 0.0
     """How long the first member with a changed specification must serve before the others follow."""
     offer_limit_s: float | None = None
-    """How long balancers may object to a new process; None: no balancer gets these members, so nobody is asked."""
+    """The maximum seconds to wait until the balancers offer a new process, or None if they are not asked.
+
+    They are not asked if no balancer gets these members.
+    """
     is_job: bool = False
-    """Whether the member runs only when `core.job.runs` says so."""
+    """Whether the agent is a job, whose member starts only when a run is due.
+
+    `core.job.runs` decides that.
+    """
     is_one_off: bool = False
-    """Whether other agents wait until this one has completed: see `core.agent.one_off`."""
+    """Whether the agent is a one-off step, which other agents wait for until it has completed.
+
+    See `core.agent.one_off`.
+    """
     max_run_s: float = 3600.0
     """How long a one-off step may run during a change."""
 
@@ -85,11 +103,14 @@ class SupervisedMember:
     incarnation: int = 0
     """The number of the current process; counts every process that was started for this member."""
     retired: int = 0
-    """The last incarnation of an earlier member of this name, which had left the configuration."""
+    """The last incarnation of an earlier member with the same name that was removed from the configuration."""
     process: ProcessId | None = None
     port: int | None = None
     foreign: bool = False
-    """Whether the cluster found this process on the member's port. It then uses the process, and never ends it."""
+    """Whether the member uses a process that the cluster found on its port, and did not start.
+
+    The cluster never ends such a process.
+    """
     fingerprint: str = ""
     """The fingerprint of the `LaunchSpec` from which the current process was started."""
     configured: bool = True
@@ -99,11 +120,17 @@ class SupervisedMember:
     planned: bool = False
     """Whether the current process is replaced on purpose, so that its end is no failure."""
     forced: bool = False
-    """Whether the process is killed without the stop signal, even if it is not known yet."""
+    """Whether the member's stop is forced, so that its process is killed without the stop signal.
+
+    That also applies to a process that is not known yet.
+    """
     afterwards: MemberState = MemberState.STOPPED
     """The state after a stop without a restart: `stopped`, or `failed` if the agent gave up."""
     drained: str | None = None
-    """Why an operator keeps the member out of discovery; None: it is not drained. Later processes inherit this."""
+    """The reason why an operator has drained the member, or None if it is not drained.
+
+    Later processes of the member stay drained.
+    """
     completed: bool = False
     """Whether the last process ended by itself and normally, and is not restarted."""
     cause: str = ""
@@ -113,7 +140,7 @@ class SupervisedMember:
     failures: int = 0
     """The number of unexpected ends in a row. It sets the backoff; a stable period of serving clears it."""
     failing_since: float | None = None
-    """The time of the first failure in a row; None: there is none."""
+    """The time of the first of the member's consecutive failures, or None if it has none."""
     failed_starts: int = 0
     """The number of starts in a row that never served. At the limit the member is given up."""
     failed_checks: int = 0
@@ -123,17 +150,26 @@ class SupervisedMember:
     check: str = ""
     """The result of the last health check as readable text, or what a deferred start waits for."""
     busy_since: float | None = None
-    """When the member became too busy to answer a check; None: it is not busy, or does not serve."""
+    """The time since which the member is too busy to answer health checks, or None if it is not busy.
+
+    It is also None if the member does not serve.
+    """
     check_pending: bool = False
-    """Whether a new check was requested, and the last result has already been acted on."""
+    """Whether a new health check was requested after the last result was acted on."""
     deadline: float | None = None
-    """When time alone changes this state; every state that waits for time has a deadline."""
+    """The time at which the member's current state times out, or None if it does not.
+
+    Every state that waits for time has a deadline.
+    """
     recycle_at: float | None = None
     """When the current process is old enough to be replaced."""
     due: str | None = None
-    """Why the current process is replaced as soon as it is idle."""
+    """The reason why the process will be recycled as soon as it is idle, or None if it is not due."""
     idle_watched: bool = False
-    """Whether a `BecameIdle` was requested for the current process."""
+    """Whether the supervisor has asked to be told when the current process becomes idle.
+
+    The answer is a `BecameIdle`.
+    """
     has_failed_run: bool = False
     """Whether the member is stopped because its process has failed, and its restart type is `temporary`."""
 
@@ -150,12 +186,15 @@ class SupervisedMember:
 
     @property
     def is_deferred(self) -> bool:
-        """Whether the member's start waits for what `check` names."""
+        """Whether the member's start is waiting for something, such as a port, before its process is spawned.
+
+        `SupervisedMember.check` says what it waits for.
+        """
         return self.state is MemberState.STARTING and self.process is None and not self.foreign and bool(self.check)
 
     @property
     def pid(self) -> int | None:
-        """The pid of its process; None also for a foreign process that does not serve yet."""
+        """The pid of the member's process, or None if it has none or a foreign one does not serve yet."""
         is_unverified = self.foreign and self.state is MemberState.STARTING
         return None if self.process is None or is_unverified else self.process.pid
 
@@ -164,12 +203,12 @@ _SUCCESSOR_SUFFIX = "+"
 
 
 def to_successor_id(member_id: str) -> str:
-    """Return the name of the second process that a member has while one takes the place of the other."""
+    """Return the id of a member's second process during a replacement, such as `Worker/2+`."""
     return f"{member_id}{_SUCCESSOR_SUFFIX}"
 
 
 def strip_successor_suffix(member_id: str) -> str:
-    """Return the name of the member to which a first or second process belongs."""
+    """Return the member's id for the id of its first or second process, by removing a trailing `+`."""
     return member_id.removesuffix(_SUCCESSOR_SUFFIX)
 
 
@@ -180,10 +219,10 @@ CHECKED_STATES = HEALTHY_STATES | {MemberState.STARTING, MemberState.DEGRADED}
 """States in which the health of a member is checked."""
 
 LIVE_STATES = CHECKED_STATES | {MemberState.DRAINING, MemberState.STOPPING}
-"""States of a member that has a process, or gets one at this moment."""
+"""The states in which a member has a process, or is just getting one."""
 
 TERMINAL_STATES = frozenset({MemberState.STOPPED, MemberState.FAILED})
-"""States that only an operator or a new configuration ends."""
+"""The states that a member leaves only through an operator or a new configuration."""
 
 
 # Facts
@@ -191,14 +230,14 @@ TERMINAL_STATES = frozenset({MemberState.STOPPED, MemberState.FAILED})
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartRequested:
-    """The agent at its start, or an operator, starts the member."""
+    """The request to start a member, from an operator or from its agent's own start."""
 
     reason: str = "start requested"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StopRequested:
-    """An operator or the agent stops the member; it stays stopped."""
+    """The request from an operator or the agent to stop a member and keep it stopped."""
 
     reason: str = "stop requested"
     force: bool = False
@@ -209,7 +248,7 @@ class StopRequested:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReplaceRequested:
-    """A new process replaces the current one, which ends in order."""
+    """The request to stop a member's process in an orderly way, and to start a new one."""
 
     reason: str
     is_by_operator: bool = False
@@ -232,19 +271,19 @@ class UndrainRequested:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartAdmitted:
-    """The agent lets the member start now."""
+    """The event that the agent allows a pending member to start now."""
 
     fingerprint: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class RulesChanged:
-    """The rules have changed."""
+    """The event that the supervision rules of a member's agent have changed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProcessSpawned:
-    """The process of this incarnation exists."""
+    """The event that a member's process has been started."""
 
     incarnation: int
     process: ProcessId
@@ -257,15 +296,18 @@ class ForeignProcessFound:
 
     incarnation: int
     process: ProcessId | None
-    """The foreign process; None: it belongs to another user."""
+    """The foreign process on the port, or None if it belongs to another user."""
     port: int
     holder: str
-    """The foreign process, as text for people."""
+    """A readable description of the foreign process that listens on the port."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PortHeld:
-    """No process was started yet, because a member of this cluster has the port. The start follows when it is free."""
+    """The event that a member's start must wait, because another member of this cluster has its port.
+
+    The start follows when the port is free.
+    """
 
     incarnation: int
     port: int
@@ -274,23 +316,23 @@ class PortHeld:
 
     @property
     def reason(self) -> str:
-        """Why the start waits, as in `StartDeferred`."""
+        """The readable reason why the member's start waits, which names the port and its holder."""
         return f"waits for port {self.port}, which {self.holder} has"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartDeferred:
-    """No process was started yet, because another one must end first, here or on another host."""
+    """The event that a member's start must wait until another process ends, on this or another host."""
 
     incarnation: int
     reason: str
     extra_time_s: float | None = None
-    """How much longer than usual the start may take; None: it has no deadline while it waits."""
+    """The extra seconds that the start may take, or None if it has no deadline while it waits."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CompletedElsewhere:
-    """No process was started, because another host has done the work."""
+    """The event that a one-off step needs no process here, because another host has completed it."""
 
     incarnation: int
     reason: str
@@ -313,18 +355,21 @@ class ProcessExited:
     is_normal: bool = False
     """Whether the process exited with code 0. False also if the exit code is unknown."""
     error: str = ""
-    """The line of the process's output that names the error; empty if none does."""
+    """The line of the process's output that names the error, or "" if no line does."""
     output: str = ""
     """The last line of the process's output."""
     leftover_process: str = ""
     """A description of a child process that is still running, and that cannot count as the member."""
     code: int | None = None
-    """The exit code, or 128 plus the number of the signal that ended the process; None: it is unknown."""
+    """The exit code of the process, or None if it is unknown.
+
+    After a signal it is 128 plus the number of the signal.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HealthReported:
-    """A health check of this incarnation has a verdict."""
+    """The event that a health check of a member's process has a result."""
 
     incarnation: int
     health: Health
@@ -333,7 +378,7 @@ class HealthReported:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BecameIdle:
-    """The process of this incarnation works on no request, as far as can be known."""
+    """The event that a member's process is no longer working on any request, as far as can be known."""
 
     incarnation: int
     detail: str
@@ -341,7 +386,7 @@ class BecameIdle:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemoryMeasured:
-    """The process of this incarnation uses this much resident memory."""
+    """The event that reports the resident memory of a member's process."""
 
     incarnation: int
     resident_bytes: int
@@ -349,7 +394,7 @@ class MemoryMeasured:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CpuWaitMeasured:
-    """This incarnation has waited `waited_s` seconds since its start for a CPU that others used."""
+    """The event that reports how long a starting process has waited for a CPU that others used."""
 
     incarnation: int
     waited_s: float
@@ -357,7 +402,7 @@ class CpuWaitMeasured:
 
 @dataclass(frozen=True, slots=True)
 class DeadlinePassed:
-    """The member's deadline may have passed; if it has not, nothing happens."""
+    """The timer event that makes a member check its deadline; nothing happens if it has not passed."""
 
 
 Fact = (
@@ -387,7 +432,10 @@ Fact = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SpawnProcess:
-    """Start a process for this incarnation; `ProcessSpawned`, `ForeignProcessFound` or `SpawnFailed` answers."""
+    """The effect that starts a member's process.
+
+    The answer is `ProcessSpawned`, `ForeignProcessFound` or `SpawnFailed`.
+    """
 
     member_id: str
     incarnation: int
@@ -415,14 +463,17 @@ class EndOrphans:
 
     member_id: str
     incarnation: int | None = None
-    """The incarnation whose orphans are ended; None: those of every process that the member had."""
+    """The incarnation whose orphans are ended, or None for those of all of the member's processes."""
     force: bool = False
     """Whether to kill at once, without the stop signal."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SwitchProcesses:
-    """Make a member's successor its own process. The previous one is its second process until it ends."""
+    """The effect that makes a member's successor its main process.
+
+    The previous process is its second process until it ends.
+    """
 
     member_id: str
 
@@ -437,7 +488,7 @@ class StartProbe:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StopProbe:
-    """Stop watching the health and the idleness of this incarnation."""
+    """The effect that stops watching the health and the idleness of a member's process."""
 
     member_id: str
     incarnation: int
@@ -445,7 +496,7 @@ class StopProbe:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WatchIdle:
-    """Report once when this incarnation works on no request; `BecameIdle` answers."""
+    """The effect that asks for one `BecameIdle` event when a member's process has no running requests."""
 
     member_id: str
     incarnation: int
@@ -471,7 +522,7 @@ class DeregisterMember:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RestartDue:
-    """To the agent: the member ended unexpectedly and restarts."""
+    """A notice to the agent that a member has ended unexpectedly, and will restart."""
 
     member_id: str
     reason: str
@@ -479,7 +530,7 @@ class RestartDue:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberGaveUp:
-    """To the agent: the member failed too often and does not restart."""
+    """A notice to the agent that a member has failed too often, and will not restart."""
 
     member_id: str
     reason: str
@@ -487,7 +538,7 @@ class MemberGaveUp:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberDone:
-    """To the agent: the member ended by itself and does not restart."""
+    """A notice to the agent that a member has ended by itself, and will not restart."""
 
     member_id: str
     reason: str

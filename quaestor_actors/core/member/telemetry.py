@@ -1,4 +1,4 @@
-"""The resource attributes of OpenTelemetry, by which traces, metrics and logs of a member name it.
+"""Builds the OpenTelemetry resource attributes that identify a member in its traces, metrics and logs.
 
 https://opentelemetry.io/docs/specs/otel/resource/sdk/#specifying-resource-information-via-an-environment-variable and
 https://opentelemetry.io/docs/specs/semconv/resource/#service say what they mean.
@@ -14,7 +14,10 @@ from quaestor_actors.core.member.process_tags import parse_agent_and_member
 
 ATTRIBUTES_VARIABLE: Final = "OTEL_RESOURCE_ATTRIBUTES"
 SERVICE_VARIABLE: Final = "OTEL_SERVICE_NAME"
-"""The variable with the service name. It takes precedence over the attribute `service.name`."""
+"""The environment variable that holds OpenTelemetry's service name.
+
+It takes precedence over the attribute `service.name`.
+"""
 EXCLUDED_VARIABLE: Final = "OTEL_PYTHON_GRPC_EXCLUDED_SERVICES"
 
 _SERVICE_ATTRIBUTE: Final = "service.name"
@@ -31,14 +34,19 @@ _EXCLUDED_SERVICES: Final = (
     "Quaestor.LoadReporting.LoadReportingGrpc",
     "xds.service.orca.v3.OpenRcaService",
 )
-"""Services that clusters, balancers and gRPC's clients ask all the time, and nobody looks for in traces. Some of their
-methods would fail, because the interceptors for Python take every stream for a generator."""
+"""The gRPC services whose calls are excluded from a member's traces.
+
+Clusters, balancers and gRPC's clients call them all the time, and nobody searches traces for them. Some of their
+methods would fail, because the interceptors for Python take every stream for a generator.
+"""
 
 
 def build_telemetry_variables(
     environment: Mapping[str, str], environment_tag: str, *, host: str, instance: str
 ) -> dict[str, str]:
-    """Return the variables that name a member. Attributes that the environment has already stay as they are.
+    """Return the OpenTelemetry environment variables that identify a member.
+
+    Attributes that the environment already has stay as they are.
 
     Args:
         environment: the environment of the member.
@@ -67,7 +75,10 @@ def build_telemetry_variables(
 
 
 def strip_member_attributes(environment: Mapping[str, str]) -> Mapping[str, str]:
-    """Return an environment without the attributes that name a member, such as one that has launched this cluster."""
+    """Return an environment without the OpenTelemetry attributes that identify a member.
+
+    That member may be one that has launched this cluster.
+    """
     items = environment.get(ATTRIBUTES_VARIABLE, "").split(",")
     if not any(item.startswith(f"{_MEMBER_ATTRIBUTE}=") for item in items):
         return environment

@@ -1,1 +1,1 @@
-"""The numbers that actors count, and the text format in which Prometheus reads them."""
+"""The metrics that actors count, and their rendering in the Prometheus text format."""

@@ -1,4 +1,4 @@
-"""The numbers that actors count in files: the names of the files, and the order of the numbers in them.
+"""The names and the layout of the counter files, in which actors count restarts, probes and requests.
 
 The actors that count, and the metrics actor that reads the files, share these definitions. Durations are counted in
 buckets, which is enough for percentiles and costs nothing to keep.
@@ -19,7 +19,7 @@ class Buckets:
 
     @property
     def size(self) -> int:
-        """How many numbers a histogram takes: a count for each bucket, and the sum of all durations."""
+        """The number of counters that a histogram needs: one for each bucket, and one for the sum of durations."""
         return len(self.bounds_s) + 2
 
     def find_slot(self, duration_s: float) -> int:
@@ -28,11 +28,14 @@ class Buckets:
 
     @property
     def sum_slot(self) -> int:
-        """The position of the sum, after the buckets."""
+        """The index of the counter that holds the sum of all durations, after the buckets' counters."""
         return len(self.bounds_s) + 1
 
     def compute_cumulative_counts(self, values: Sequence[float]) -> list[float]:
-        """Return for each bound, and for infinity, how many durations were not longer. Missing numbers count as 0."""
+        """Return the cumulative count of each histogram bucket, including the bucket for infinity.
+
+        Counters that are missing in `values` count as 0.
+        """
         total, totals = 0.0, []
         for slot in range(self.sum_slot):
             total += values[slot] if slot < len(values) else 0.0
@@ -41,26 +44,38 @@ class Buckets:
 
 
 PROBE_BUCKETS = Buckets((0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0))
-"""Buckets for health checks, from an idle service on the same machine to beyond the usual deadline."""
+"""The histogram buckets for the duration of health checks.
+
+They range from an idle service on the same machine to beyond the usual deadline.
+"""
 
 DISCOVER_BUCKETS = Buckets((0.00005, 0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.1, 0.5, 1.0))
-"""Buckets for the balancer's answers. They take as long as an empty call, but for the first ones after its start."""
+"""The histogram buckets for the time that the balancer takes to answer.
+
+An answer takes as long as an empty call, except for the first ones after the balancer's start.
+"""
 
 COUNTER_FILE_SUFFIX = ".tally"
 """The suffix of the counter files."""
 
 COUNTED_METHODS = ("DiscoverServices", "DiscoverTopServices")
-"""The counted methods of the balancer, in the order of their numbers: a histogram and the empty answers of each."""
+"""The gRPC methods of the balancer whose calls are counted, in the order of their counters.
+
+Each method has a histogram and a count of empty answers.
+"""
 
 EMPTY_ANSWERS_SLOT = DISCOVER_BUCKETS.size
-"""The position of the empty answers among the numbers of a method."""
+"""The index of the counter of empty answers among the counters of one gRPC method."""
 
 SLOTS_PER_METHOD = DISCOVER_BUCKETS.size + 1
-"""The number of slots that the counters of one method take."""
+"""The number of counters that each gRPC method of the balancer has in the counter file."""
 
 
 def build_restarts_file_name(agent: str) -> str:
-    """Return the file in which an agent's supervisor counts restarts: for each member number, one count per reason."""
+    """Return the name of the file in which an agent's supervisor counts restarts.
+
+    The file has one count per reason for each member number.
+    """
     return f"{agent}.restarts{COUNTER_FILE_SUFFIX}"
 
 

@@ -46,7 +46,7 @@ class MetricFamily:
 
 
 def build_histogram_samples(labels: Labels, buckets: Buckets, values: Sequence[float]) -> Iterator[MetricSample]:
-    """Yield the samples of one histogram from its stored numbers."""
+    """Yield the Prometheus samples of one histogram, computed from its stored counters."""
     cumulated = buckets.compute_cumulative_counts(values)
     for bound, count in zip((*buckets.bounds_s, math.inf), cumulated, strict=True):
         yield MetricSample((*labels, ("le", _format_number(bound))), count, "_bucket")
@@ -56,7 +56,7 @@ def build_histogram_samples(labels: Labels, buckets: Buckets, values: Sequence[f
 
 
 def render_metrics(families: Iterable[MetricFamily]) -> str:
-    """Return the answer to a scrape."""
+    """Return the metrics in the Prometheus text format, as the answer to a scrape."""
     lines: list[str] = []
     for family in families:
         if not family.samples:

@@ -1,4 +1,4 @@
-"""The metrics of groups of services, as a pure function of the peers daemon's snapshot.
+"""Builds the Prometheus metrics of peer groups from a snapshot of the peers daemon.
 
 Several hosts may show the same group. So only the members of this host have a series of their own.
 """
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from quaestor_actors.cluster.snapshot import DaemonSnapshot, EtcdHostSnapshot, StoreSnapshot
 
 OWN_ETCD_LABEL = "own"
-"""The label of the etcd that the daemon keeps for groups on one machine."""
+"""The metric label for the etcd that the peers daemon itself runs for groups on one machine."""
 
 _COUNTER_DESCRIPTIONS: dict[Literal["messages", "messages_failed", "state_changes"], str] = {
     "messages": "Messages of members of this host to their group that have arrived.",
@@ -26,7 +26,7 @@ _COUNTER_DESCRIPTIONS: dict[Literal["messages", "messages_failed", "state_change
 
 
 def build_group_families(snapshot: DaemonSnapshot) -> Iterator[MetricFamily]:
-    """Yield all metrics of the groups that have members here."""
+    """Yield all metric families of the groups that have members on this host."""
     stores = snapshot["stores"]
     # Members with different leases are in different stores of the daemon, and may be in the same group.
     groups = [group for store in stores for group in store["groups"] if any(peer["is_here"] for peer in group["peers"])]
@@ -97,7 +97,10 @@ def _build_space_families(stores: list[StoreSnapshot]) -> Iterator[MetricFamily]
 
 
 def _list_etcd_hosts(store: StoreSnapshot) -> list[EtcdHostSnapshot]:
-    """Return the hosts that keep an etcd together, this one first. A daemon of an earlier version names none."""
+    """Return the hosts that run an etcd together, with this host first.
+
+    The list is empty for a daemon of an earlier version.
+    """
     return list(store.get("hosts", ()))
 
 
@@ -110,7 +113,7 @@ def _build_store_labels(store: StoreSnapshot) -> Labels:
 def _build_family(
     name: str, text: str, samples: list[tuple[Labels, float]], kind: MetricType = MetricType.GAUGE
 ) -> MetricFamily:
-    """Return a family in which each series occurs once: Prometheus refuses a page with two."""
+    """Return a metric family without duplicate series, which Prometheus would refuse."""
     found: dict[Labels, float] = {}
     for labels, value in samples:
         found[labels] = max(value, found.get(labels, value))

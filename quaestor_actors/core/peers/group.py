@@ -18,7 +18,7 @@ T = TypeVar("T")
 HOST_LOST_REASON = "its host, or the connection from there to etcd, was lost"
 """The reason that is given when a membership or term ends and no peers daemon has reported why."""
 RESTORE_CANDIDATE = "quaestor restore"
-"""The name under which a restore takes part in elections."""
+"""The candidate name under which `quaestor restore` takes part in a group's leader election."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,20 +27,20 @@ class StoredMember:
 
     peer: PeerRecord
     value: str
-    """The value of the key, from which `peer` was read."""
+    """The raw value of the member's etcd key, from which `peer` was decoded."""
     revision: int
-    """The revision of the key's last change."""
+    """The etcd revision at which the member's key was last changed."""
     lease: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HandOverRequest:
-    """A request that the leader hand over the leadership."""
+    """A request to a group's leader to pass the leadership to another member."""
 
     token: int
     """The fencing token of the term that is to end."""
     next_leader: str
-    """The identifier of the next leader; empty: the next candidate in line."""
+    """The identifier of the next leader, or empty for the next candidate in line."""
     requester: str
     """A description of who made the request, for people to read."""
 
@@ -52,9 +52,15 @@ class GroupState:
     members: Mapping[str, StoredMember] = field(default_factory=dict)
     """The members by identifier."""
     candidates: Mapping[str, KeyValue] = field(default_factory=dict)
-    """The election entries by key. Each value is a member's identifier, or the name of another program."""
+    """The candidates in the leader election, by their etcd key.
+
+    Each value is a member's identifier, or the name of another program.
+    """
     leader: KeyValue | None = None
-    """The candidate whose key was created first. That revision is the token of its term."""
+    """The election entry of the leader, which is the candidate whose key was created first.
+
+    The revision of that creation is the fencing token of the term.
+    """
     hand_over: HandOverRequest | None = None
     leader_change_reason: str = ""
     """The reason of the last change of leader."""
@@ -62,12 +68,12 @@ class GroupState:
 
     @property
     def token(self) -> int:
-        """The fencing token of the current term; 0: no member leads."""
+        """The fencing token of the current term, or 0 if no member leads."""
         return 0 if self.leader is None else self.leader.create_revision
 
     @property
     def is_being_restored(self) -> bool:
-        """Whether a restore has the leader's place. For members, nobody leads then."""
+        """Whether a restore from a backup holds the group's leadership, so that no member leads."""
         return (
             self.leader is not None and self.leader.value == RESTORE_CANDIDATE and RESTORE_CANDIDATE not in self.members
         )
@@ -87,13 +93,13 @@ class GroupChange:
     leader_change_reason: str = ""
     """The reason for a new leader."""
     affected_identifiers: tuple[str, ...] = ()
-    """The identifiers of all members whose keys have changed, and those of both leaders."""
+    """The identifiers of the members whose keys have changed, and of the old and the new leader."""
 
 
 def apply_group_events(
     group: GroupState, events: Iterable[KeyValue | Deleted], *, is_initial_snapshot: bool = False
 ) -> tuple[GroupState, GroupChange]:
-    """Return the group after some changes of its keys, and the difference.
+    """Apply etcd watch events to a group's state, and return the new state and what has changed.
 
     The reason for the end of a key is in another key, which is written in the same transaction.
 
@@ -154,12 +160,12 @@ def _fold_events(
 
 
 def encode_end_reason(identifier: str, why: str) -> str:
-    """Return the value of the key with the reason for the end of a membership or term."""
+    """Return the JSON value that records in etcd why a membership or term has ended."""
     return json.dumps({"identifier": identifier, "why": why})
 
 
 def encode_hand_over(request: HandOverRequest) -> str:
-    """Return the value of the key with a request to the leader."""
+    """Return the JSON value under which a hand-over request is stored in etcd."""
     return json.dumps({"token": request.token, "to": request.next_leader, "by": request.requester})
 
 
@@ -171,7 +177,7 @@ def _set_or_delete(entries: dict[str, T], key: str, value: T | None) -> None:
 
 
 def _decode_member(identifier: str, entry: KeyValue, previous: StoredMember | None) -> StoredMember:
-    """Return the member that a key describes; the same object as before if nothing has changed."""
+    """Decode a member from its etcd entry, or return `previous` if the entry has not changed."""
     if previous is not None and (previous.revision, previous.lease, previous.value) == (
         entry.mod_revision,
         entry.lease,

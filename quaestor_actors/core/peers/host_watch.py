@@ -1,4 +1,4 @@
-"""Judges which of the hosts that keep an etcd together are missing, and what this means for the others."""
+"""Decides from repeated checks which hosts of a shared etcd are lost."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ MISSES_UNTIL_LOST = 2
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WatchedHost:
-    """What is known about a host."""
+    """The state of one host of a shared etcd, as the checks so far have found it."""
 
     state: EtcdHostState | None = None
-    """The state of the host; None: it has not been checked often enough."""
+    """The state of the host, or None if the host has not been checked often enough."""
     since: float | None = None
-    """The time at which the state began, in seconds since the epoch; None: before the first check."""
+    """The Unix time at which the host entered its state, or None before the first check."""
     misses: int = 0
 
 
 def record_host_check(known: WatchedHost, answer: EtcdHostState, now: float) -> WatchedHost:
-    """Return what is known about a host after one more check."""
+    """Return a host's state, updated with the result of one more check."""
     misses = known.misses + 1 if answer is EtcdHostState.LOST else 0
     if answer is known.state or 0 < misses < MISSES_UNTIL_LOST:
         return replace(known, misses=misses)

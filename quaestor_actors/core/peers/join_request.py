@@ -23,13 +23,19 @@ MAX_METADATA_BYTES = 65_536
 MAX_METADATA_DEPTH = 50
 """The deepest nesting of objects and lists that the metadata may have."""
 MAX_SERVICES = 40
-"""The most services that one member may have. A change of all of them must fit into one transaction."""
+"""The maximum number of services of one group member.
+
+A change of all of them must fit into one transaction.
+"""
 MAX_NAME_BYTES = 512
 ETCD_PORT = 2379
 DEFAULT_PORT = 7170
 """The port at which a peers daemon listens for the daemons of other hosts."""
 MAX_HOSTS = 9
-"""The most hosts of one etcd. Each write waits for a majority, so more are slower, and hardly safer."""
+"""The maximum number of hosts that run one etcd together.
+
+Each write waits for a majority, so more hosts are slower, and hardly safer.
+"""
 _HIGHEST_PORT = 65535
 _ENDPOINT = re.compile(r"(?:\[(?P<address>[0-9A-Fa-f:.%\w]+)\]|(?P<name>[^\[\]:/\s]+))(?::(?P<port>[0-9]{1,5}))?")
 _TYPE_DESCRIPTIONS: dict[type, str] = {
@@ -46,7 +52,10 @@ _Default = TypeVar("_Default")
 
 
 class UnusableMessageError(OperationError):
-    """A message of a service cannot be used; the text names the field and the reason."""
+    """A service has sent the peers daemon an invalid message.
+
+    The error's text names the field and the reason.
+    """
 
 
 Address = tuple[str, int]
@@ -58,11 +67,11 @@ class EtcdHostAddresses:
 
     addresses: tuple[Address, ...]
     own_address: Address | None = None
-    """The address of the service's own host; None: the one that this machine has."""
+    """The address of the joining service's own host, or None to use the address that this machine has."""
 
     @property
     def names(self) -> frozenset[str]:
-        """All addresses as texts."""
+        """The addresses of all hosts, each formatted as `HOST:PORT`."""
         return frozenset(join_address(*each) for each in self.addresses)
 
 
@@ -72,9 +81,9 @@ class JoinRequest:
 
     group: str
     identifier: str = ""
-    """The name of the member in the group; empty: the daemon chooses one."""
+    """The name of the member in the group, or empty to let the peers daemon choose one."""
     host: str = ""
-    """The member's address; empty: the address of its machine, as others reach it."""
+    """The member's address, or empty for the address at which others reach its machine."""
     port: int = 0
     metadata: JsonObject = field(default_factory=dict)
     standby: bool = False
@@ -82,14 +91,14 @@ class JoinRequest:
     services: tuple[Location, ...] = ()
     """The locations at which the member serves. An empty host stands for the member's host."""
     store: StoreSpec | None = None
-    """The etcd to use; None: that of the member's cluster, or else that of the daemon."""
+    """The etcd to use, or None for the etcd of the member's cluster, or else of the peers daemon."""
     hosts: EtcdHostAddresses | None = None
-    """The hosts that run an etcd for this group; None: there are none."""
+    """The hosts that run an etcd for this group, or None if there are no such hosts."""
     cookie_file: str = ""
-    """The file with the secret that all hosts of the group share; empty: there is none."""
+    """The path of the file with the secret that all hosts of the group share, or empty if there is none."""
     lease_s: float = 5.0
     environment_tag: str = ""
-    """The environment tag of a process that a cluster supervises; empty: no cluster does."""
+    """The environment variable value by which a cluster recognises the process, or empty if unsupervised."""
 
 
 def parse_join_request(document: JsonObject) -> JoinRequest:
@@ -225,7 +234,7 @@ def _parse_endpoint(text: str) -> Address:
 
 
 def _parse_address(text: str, *, place: str, port: int) -> Address:
-    """Return host and port of a text that may leave out the port."""
+    """Parse `HOST[:PORT]` into host and port, with `port` as the default port."""
     plain = text.strip().removeprefix("http://").removeprefix("https://").rstrip("/")
     found = _ENDPOINT.fullmatch(plain)
     port = int(found["port"] or port) if found else 0

@@ -1,4 +1,4 @@
-"""The keys of groups in the store: docs/peers-protocol.md lists them."""
+"""Builds and parses the etcd keys of groups, which docs/peers-protocol.md lists."""
 
 from __future__ import annotations
 
@@ -12,13 +12,19 @@ from quaestor_actors.core.store import KeyValue
 PREFIX = "quaestor/peers/"
 """The prefix of the keys that each peers daemon watches."""
 OFFSET_KEY = f"{PREFIX}/offset"
-"""The key of the offset that is added to all groups' tokens and state revisions: `core.revision_offset`."""
+"""The etcd key of the offset that is added to all groups' fencing tokens and state revisions.
+
+See `core.revision_offset`.
+"""
 RESTORING_KEY = f"{PREFIX}/restoring"
-"""The key that exists during a restore, under that command's lease. No state can be written then."""
+"""The etcd key that exists while a backup is being restored, and blocks writes to shared states.
+
+The key is under the lease of the restore command.
+"""
 VALUES_PREFIX = "quaestor/values/"
 """The prefix of the keys that hold the values of groups and of shared states."""
 SOURCES_PREFIX = f"{VALUES_PREFIX}//sources/"
-"""The prefix of the keys that identify this etcd's data for backups."""
+"""The prefix of the keys that tell a backup which etcd data it was taken from."""
 
 
 class GroupKeyKind(StrEnum):
@@ -26,7 +32,10 @@ class GroupKeyKind(StrEnum):
 
     MEMBERS = "members"
     LEADER = "leader"
-    """One key for each candidate. The oldest key is the leader's, as in etcd's own election."""
+    """The keys of the leader election, one for each candidate.
+
+    The oldest key is the leader's, as in etcd's own election.
+    """
     HAND_OVER = "hand-over"
     WHY = "why"
 
@@ -35,12 +44,12 @@ _KEY_KINDS_BY_NAME = {str(each): each for each in GroupKeyKind}
 
 
 class GroupKey(NamedTuple):
-    """The parts of a group's key."""
+    """An etcd key of a group, parsed into group, kind and name."""
 
     group: str
     part: GroupKeyKind
     name: str
-    """The rest of the key."""
+    """The part of the key after its kind, such as a member's identifier."""
 
 
 class ValueName(NamedTuple):
@@ -48,7 +57,7 @@ class ValueName(NamedTuple):
 
     group: str
     state: str
-    """The name of the shared state; empty: the value belongs to the group itself."""
+    """The name of the shared state, or empty if the value belongs to the group itself."""
     key: str
 
     @property
@@ -77,7 +86,7 @@ def build_hand_over_key(group: str) -> str:
 
 
 def build_end_reason_key(group: str) -> str:
-    """Return the key of the reason for the last end of a membership or term."""
+    """Return the etcd key that records why the group's last membership or term has ended."""
     return f"{PREFIX}{escape_key_part(group)}/{GroupKeyKind.WHY}"
 
 
@@ -87,7 +96,7 @@ def build_daemon_key(lease: int) -> str:
 
 
 def build_value_key(group: str, key: str) -> str:
-    """Return the key of a value that the group keeps."""
+    """Return the etcd key of a value that is stored for a group."""
     return f"{VALUES_PREFIX}{escape_key_part(group)}/{key}"
 
 
@@ -97,7 +106,7 @@ def build_state_prefix(group: str, state: str) -> str:
 
 
 def build_slot_prefix(lease: int, daemon: str) -> str:
-    """Return the prefix of the keys that a peers daemon changes with each write of a shared state: its slots.
+    """Return the prefix of a daemon's slots, the keys that it changes with each write of a shared state.
 
     Args:
         lease: the daemon's lease.
@@ -107,7 +116,10 @@ def build_slot_prefix(lease: int, daemon: str) -> str:
 
 
 def build_backup_source_key(cluster: str, group: str) -> str:
-    """Return the key with the source of the backups of a cluster, of one group, or else of all groups."""
+    """Return the etcd key that identifies the data from which backups are taken.
+
+    There is one for a cluster, one for each group, and one for all groups.
+    """
     return f"{SOURCES_PREFIX}{escape_key_part(cluster)}/{escape_key_part(group)}"
 
 
@@ -123,7 +135,7 @@ def parse_group_key(key: str) -> GroupKey | None:
 
 
 def parse_value_key(path: str) -> ValueName | None:
-    """Return the name of the value with this key in the store, or None if there is no such value."""
+    """Parse an etcd key into a `ValueName`, or return None if it is not the key of a value."""
     match path.removeprefix(VALUES_PREFIX).split("/", 3):
         case ["", group, state, key]:
             found = ValueName(intern(unescape_key_part(group)), intern(unescape_key_part(state)), key)

@@ -12,13 +12,19 @@ from quaestor_actors.core.registry import location_key
 from quaestor_actors.core.store import NO_LEASE, Condition, Delete, HasRevision, KeyValue, Operation, Put
 
 MAX_REORDERED_CANDIDATES = 50
-"""The most candidates that one transaction deletes. Each also needs a condition."""
+"""The maximum number of election candidates that one transaction moves to the end of the line.
+
+The transaction deletes their keys, and each deletion also needs a condition.
+"""
 
 KeyTransaction = tuple[list[Operation], list[Condition]]
 
 
 def find_stored_member(state: PeersSession, local: LocalMember) -> tuple[StoredMember | None, bool]:
-    """Return the stored member with this identifier, and whether it is this process under the current lease."""
+    """Return the store's entry for a local member's identifier, and whether the entry is that member's own.
+
+    The entry is its own if it names the same process and is under the current lease.
+    """
     member = state.get_group(local).members.get(local.peer.identifier)
     if member is None or state.lease is None:
         return member, False
@@ -42,7 +48,7 @@ def find_candidate(group: GroupState, identifier: str) -> KeyValue | None:
 
 
 def list_candidates_ahead(group: GroupState, identifier: str) -> list[KeyValue]:
-    """Return the members' candidates between the leader and another one, which would lead before that one.
+    """Return the election candidates, other than the leader, that are in line before the given member.
 
     Other programs in the election are not among them: they would take the loss of their key for the win.
     """
@@ -77,7 +83,7 @@ def plan_next_transaction(
 def _plan_key_writes(
     state: PeersSession, local: LocalMember, lease: GrantedLease, now: float, rules: SessionRules
 ) -> KeyTransaction | None:
-    """Return the transaction that writes those of the member's keys that are missing or outdated."""
+    """Return the transaction that writes the member's missing or outdated keys."""
     group, identifier = local.group, local.peer.identifier
     member = find_stored_member(state, local)[0]
     key = keys.build_member_key(group, identifier)
@@ -101,7 +107,10 @@ def _plan_key_writes(
 
 
 def _plan_candidate_reordering(state: PeersSession, local: LocalMember) -> KeyTransaction | None:
-    """Make the requested next leader second in line: the candidates before it go to the end of the line."""
+    """Return the transaction that puts the requested next leader second in line in the election.
+
+    The candidates before it go to the end of the line.
+    """
     group, own = state.get_group(local), find_own_candidate(state, local)
     asked = group.hand_over
     if own is None or own is not group.leader or asked is None or asked.token != group.token:
@@ -115,7 +124,10 @@ def _plan_candidate_reordering(state: PeersSession, local: LocalMember) -> KeyTr
 
 
 def _plan_election_exit(state: PeersSession, local: LocalMember, now: float) -> KeyTransaction | None:
-    """Take the member out of the election, if it may not lead any more, or has handed over."""
+    """Return the transaction that takes a member out of the election, if it must no longer lead.
+
+    That is the case if the member may not lead any more, or has handed over.
+    """
     own = find_own_candidate(state, local)
     if own is None or now < local.leads_until or not (local.has_stopped or not local.peer.may_lead):
         return None
@@ -128,7 +140,10 @@ def _plan_election_exit(state: PeersSession, local: LocalMember, now: float) -> 
 def _plan_key_deletion(
     state: PeersSession, local: LocalMember, now: float, rules: SessionRules, *, why: str
 ) -> KeyTransaction | None:
-    """Delete all keys of the member. While it may believe that it leads, they stay."""
+    """Return the transaction that deletes all keys of a member.
+
+    The keys stay as long as the member may believe that it leads.
+    """
     if now < local.leads_until:
         return None
     member, is_own = find_stored_member(state, local)
@@ -170,7 +185,10 @@ def _is_location_being_removed(state: PeersSession, local: LocalMember, now: flo
 
 
 def _build_reason_put(state: PeersSession, local: LocalMember, why: str) -> list[Put]:
-    """Return the put of the reason for a deletion; none for a full etcd, which would refuse the deletion with it."""
+    """Return the etcd put that records why a member's key is deleted.
+
+    The list is empty if etcd is full, because etcd would then refuse the deletion together with the put.
+    """
     if is_database_full_error(state.last_error):
         return []
     lease = NO_LEASE if state.lease is None else state.lease.number

@@ -31,13 +31,16 @@ from quaestor_actors.core.store import Delete, HasRevision
 from quaestor_actors.core.store_requests import ChangeStore
 
 DUPLICATE_WAIT_S = 1.0
-"""The seconds that a new member waits for another with its identifier, which may just have ended, to go."""
+"""The seconds that a joining member waits for another member with the same identifier to leave.
+
+The other member may just have ended.
+"""
 
 SessionStep = tuple[PeersSession, list[Effect]]
 
 
 def reconcile_member(state: PeersSession, number: int, now: float, rules: SessionRules) -> SessionStep:
-    """Bring a member's term, and its keys in the store, to what they should be now."""
+    """Bring a local member's leadership and its keys in the store in line with the session's state."""
     effects: list[Effect] = []
     previous = _find_previous_connection(state, number)
     if (
@@ -73,14 +76,17 @@ def reconcile_member(state: PeersSession, number: int, now: float, rules: Sessio
 
 
 def compute_certainty_deadline(state: PeersSession, local: LocalMember, rules: SessionRules) -> float:
-    """Return the time until which a member can be certain about its own term and about its group."""
+    """Return the time until which a member may trust what it knows about its leadership and its group."""
     return (
         0.0 if state.lease is None else min(state.lease.ends_at, local.last_heartbeat_at + rules.ttl_s) - rules.margin_s
     )
 
 
 def _has_no_keys(state: PeersSession, local: LocalMember) -> bool:
-    """Return whether the member has certainly no keys in the store, unless a failed change takes effect late."""
+    """Return whether the store is known to hold no keys of the member.
+
+    A failed change may still take effect late.
+    """
     if state.lease is None:
         return True
     is_known = local.pending_change is None and state.is_current and state.revision >= local.awaited_revision
@@ -96,7 +102,7 @@ def _compute_next_check_time(local: LocalMember, refused_at: float, now: float, 
 
 
 def _find_previous_connection(state: PeersSession, number: int) -> int | None:
-    """Return the number of an earlier connection of the same process, with which it has joined under the same name."""
+    """Return the number of an earlier connection over which the same process joined under the same name."""
     local = state.local_members[number]
     for other in state.member_numbers[local.name]:
         if other == number:
@@ -223,7 +229,7 @@ def _find_reason_to_stop_leading(group: GroupState, local: LocalMember) -> str:
 def _begin_key_change(
     state: PeersSession, number: int, local: LocalMember, now: float, rules: SessionRules
 ) -> tuple[PeersSession, LocalMember, list[ChangeStore]]:
-    """Begin the next change of the member's keys, if one is due and possible."""
+    """Begin the next etcd transaction on the member's keys, if one is due and possible."""
     is_busy = local.pending_change is not None or now < local.next_change_at or state.revision < local.awaited_revision
     if is_busy or state.lease is None or state.is_taking_over_lease:
         return state, local, []

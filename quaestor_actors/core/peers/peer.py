@@ -1,4 +1,4 @@
-"""A member of a group: its record in the store, and in the messages of the peers daemon."""
+"""The record of a group member, and its encoding for the store and for the peers daemon's messages."""
 
 from __future__ import annotations
 
@@ -24,10 +24,13 @@ class PeerRecord:
 
     identifier: str
     host: str = ""
-    """The address at which others reach the member, with `port`; both are for the group's own use."""
+    """The host at which other members reach this member.
+
+    The host and `port` are only for the group's own use.
+    """
     port: int = 0
     metadata: JsonObject = field(default_factory=dict, hash=False)
-    """Any JSON object."""
+    """The member's metadata, which may be any JSON object."""
     standby: bool = False
     """Whether the member is on standby, and so never leads."""
     votes: bool = True
@@ -42,7 +45,7 @@ class PeerRecord:
     services: tuple[Location, ...] = ()
     """The locations at which the member serves. They are registered for the balancer while it is a member."""
     link_address: str = ""
-    """The address at which the daemon of its host takes messages from other hosts; empty: it takes none."""
+    """The address at which the member's peers daemon accepts messages from other hosts, or empty if none."""
 
     @property
     def may_lead(self) -> bool:
@@ -55,7 +58,7 @@ class PeerRecord:
 
 
 def encode_peer(peer: PeerRecord) -> str:
-    """Return the value of a member's key."""
+    """Return a member's record as the JSON text that is stored under its etcd key."""
     services = [location_key.build_location_key(each) for each in peer.services]
     own: dict[str, Json] = {
         "votes": peer.votes,
@@ -83,7 +86,10 @@ def to_document(peer: PeerRecord) -> PeerDocument:
 
 
 def decode_peer(identifier: str, text: str) -> PeerRecord:
-    """Return the member that a value describes. Fields that are missing or unusable get their defaults."""
+    """Decode a member's record from the JSON text under its etcd key.
+
+    Fields that are missing or unusable get their defaults.
+    """
     try:
         found = json.loads(text)
     except (ValueError, RecursionError):

@@ -31,7 +31,7 @@ class DeliveryFailure(NamedTuple):
 def select_receiver(
     group: str, known: GroupState, to: str | None, *, is_repeat: bool
 ) -> StoredMember | DeliveryFailure | None:
-    """Return the member that gets a message; None: wait for the next leader.
+    """Return the member that gets a message, a failure, or None to wait for the next leader.
 
     Args:
         group: the name of the group.

@@ -73,14 +73,14 @@ if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import FailureKind
 
 ERROR_CLEAR_DELAY_S = 3.0
-"""The seconds without a failed change of the store after which the last error is cleared."""
+"""The seconds after the last failed etcd transaction at which the session's last error is cleared."""
 
 HAND_OVER_TIMEOUT_S = 10.0
-"""The seconds that a hand-over request waits for the leader's work to end before it is answered."""
+"""The seconds after which a hand-over request fails if the leader has not ended its work."""
 
 
 def create_session(*, now: float, lease: int = 0) -> PeersSession:
-    """Return the initial state.
+    """Return the initial state of a peers daemon's session with one etcd.
 
     Args:
         now: the current time.
@@ -91,7 +91,7 @@ def create_session(*, now: float, lease: int = 0) -> PeersSession:
 
 
 def decide(state: PeersSession, event: Event, now: float, rules: SessionRules) -> SessionStep:
-    """Return the next state, and the effects in their order."""
+    """Apply one event to the session, and return the new state and the effects to perform, in order."""
     state, effects, touched = _handle_event(state, event, now, rules)
     if state.has_shut_out_predecessor and state.revision >= state.daemon_revision:
         state, touched = (
@@ -264,7 +264,10 @@ def _handle_change_outcome(state: PeersSession, event: StoreChanged | ChangeFail
 
 
 def _refuse_pending_joins(state: PeersSession, numbers: Iterable[int], reason: str) -> EventResult:
-    """Refuse the members that have not joined yet. The others keep trying until an operator fixes the cause."""
+    """Refuse the join requests of those members that have not joined yet.
+
+    Members that have joined keep trying until an operator fixes the cause.
+    """
     effects: list[Effect] = []
     for number in numbers:
         local = state.local_members[number]
@@ -275,7 +278,7 @@ def _refuse_pending_joins(state: PeersSession, numbers: Iterable[int], reason: s
 
 
 def _handle_takeover_outcome(state: PeersSession, event: StoreChanged | ChangeFailed, now: float) -> EventResult:
-    """Handle the outcome of the change that shuts out the previous daemon."""
+    """Handle the outcome of the transaction that takes over the previous daemon's lease."""
     state = replace(state, takeover_change=None)
     if isinstance(event, StoreChanged) and event.has_succeeded:
         return replace(state, has_shut_out_predecessor=True, daemon_revision=event.revision), [], ()
@@ -348,7 +351,10 @@ def _handle_hand_over_request(state: PeersSession, event: HandOverRequested, now
 
 
 def _find_foreign_candidate_ahead(line: Iterable[KeyValue], identifier: str) -> str:
-    """Return the first candidate before a member that is no member itself; empty: there is none."""
+    """Return the name of the first non-member that is in line before a member in the election.
+
+    The name is empty if there is no such candidate.
+    """
     for each in line:
         if not keys.is_member_candidate(each):
             return each.value
@@ -358,7 +364,10 @@ def _find_foreign_candidate_ahead(line: Iterable[KeyValue], identifier: str) -> 
 
 
 def _handle_hand_over_write(state: PeersSession, event: StoreChanged | ChangeFailed) -> EventResult:
-    """Fail a hand-over request that did not reach the store. The watch reports a new leader, if any."""
+    """Answer a hand-over request with an error if writing it to the store has failed.
+
+    If the write has succeeded, the watch reports the new leader, if any.
+    """
     if isinstance(event, StoreChanged):
         return state, [], ()
     failed = [each for each in state.hand_overs if each.change == event.number]
@@ -445,7 +454,10 @@ def _apply_store_events(
 def _adopt_unknown_members(
     state: PeersSession, name: str, change: GroupChange, now: float, rules: SessionRules
 ) -> SessionStep:
-    """Adopt unknown members under the daemon's lease: its predecessor's, or those from a late change."""
+    """Track as local members those that have keys under the daemon's lease but are unknown to it.
+
+    They are the previous daemon's members, or come from a transaction that took effect late.
+    """
     effects: list[Effect] = []
     for peer in change.changed_peers:
         member = state.groups[name].members[peer.identifier]

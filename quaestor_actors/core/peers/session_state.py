@@ -1,4 +1,4 @@
-"""The state of `core.peers.session`, its events, and its effects."""
+"""The state, events and effects of a peers daemon's session with etcd (`core.peers.session`)."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ MemberIndexKey = tuple[str, str] | Location
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SessionRules:
-    """Settings of a session. Times are seconds."""
+    """The settings of a peers daemon's session with etcd.
+
+    Times are seconds.
+    """
 
     boot: str
     """The identifier of this machine's current boot."""
@@ -44,45 +47,51 @@ class SessionRules:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocalMember:
-    """A member whose keys are, or will be, under the daemon's lease."""
+    """A group member that has joined through this peers daemon.
+
+    Its keys are, or will be, under the daemon's lease.
+    """
 
     group: str
     peer: PeerRecord
     value: str
-    """The value of the member's key, which describes `peer`."""
+    """The JSON encoding of `peer`, which is stored under the member's etcd key."""
     is_connected: bool = True
     last_heartbeat_at: float
     """The time of the member's last heartbeat."""
     has_joined: bool = False
     """Whether the member was told that it has joined."""
     refusal_deadline: float = inf
-    """The time at which the member is refused if another still has its identifier; infinite: none has."""
+    """The time at which the join is refused if another member still has the same identifier.
+
+    It is infinite if no other member has the identifier.
+    """
     token: int = 0
-    """The token of the term in which the member was told to lead; 0: it was told that it does not lead."""
+    """The fencing token that the member was last sent, or 0 if it was told that it does not lead."""
     is_heartbeat_answered: bool = False
     """Whether the member has had an answer to its last heartbeat."""
     leads_until: float = 0.0
     """The time until which the member may believe that it leads."""
     stop_reason: str = ""
-    """The reason why the member was asked to stop leading; empty: it was not."""
+    """The reason why the member was asked to stop leading, or empty if it was not asked."""
     has_stopped: bool = False
-    """Whether the member never leads again with its current key.
+    """Whether the member's current election key can never make it leader again.
 
     Either it has stopped, or the daemon has asked etcd to delete the key. Such a request may take effect at any later
     time.
     """
     end_reason: str = ""
-    """The reason why the membership has ended; empty: it continues."""
+    """The reason why the membership has ended, or empty if it continues."""
     pending_change: int | None = None
-    """The number of the member's change of the store that is under way."""
+    """The number of the etcd transaction on the member's keys that is in flight, if any."""
     next_change_at: float = 0.0
-    """The earliest time for the member's next change of the store."""
+    """The earliest time for the next etcd transaction on the member's keys."""
     retry_delay_s: float = 0.0
-    """The delay after the member's last change, if that failed."""
+    """The delay before the member's failed etcd transaction is retried, or 0 after a success."""
     awaited_revision: int = 0
-    """The revision of the member's last change, which the watch has yet to deliver."""
+    """The etcd revision of the member's last transaction, which the watch must reach before the next one."""
     next_check_at: float = inf
-    """The time of the member's next check, even if nothing happens."""
+    """The time at which the member is next reconciled, even if no event arrives."""
 
     @property
     def name(self) -> tuple[str, str]:
@@ -95,7 +104,10 @@ class LocalMember:
         return self.peer.services
 
     def is_silent(self, now: float, rules: SessionRules) -> bool:
-        """Return whether the member's heartbeats have stopped. They begin when it is told that it has joined."""
+        """Return whether the member has sent no heartbeat for the lease's time to live.
+
+        Heartbeats begin when the member is told that it has joined.
+        """
         return (self.has_joined or not self.is_connected) and now >= self.last_heartbeat_at + rules.ttl_s
 
     @property
@@ -107,16 +119,16 @@ class LocalMember:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PendingHandOver:
-    """A request to hand over that has not been answered yet."""
+    """A request for a change of leader that has not been answered yet."""
 
     requester: int
     request: int
     group: str
     to: str
     token: int
-    """The token of the term that is to end."""
+    """The fencing token of the leader's term that is to end."""
     change: int
-    """The number of the store change that tells the leader about the request."""
+    """The number of the etcd transaction that writes the request for the leader to see."""
     deadline: float
 
 
@@ -129,31 +141,51 @@ class PeersSession:
     """The time at which a change of the store last failed."""
     groups: PersistentMap[str, GroupState] = field(default_factory=PersistentMap)
     token_offset: int = 0
-    """The value of `keys.OFFSET_KEY`. Tokens here are the store's revisions; members see them plus this."""
+    """The offset that is added to etcd revisions to give the fencing tokens that members see.
+
+    It is the value of `keys.OFFSET_KEY`. The tokens in this state are the store's plain revisions.
+    """
     is_listed_since_lease_lapse: bool = False
-    """Whether the groups were listed since the lease may last have expired, and its keys vanished."""
+    """Whether the groups' keys have been re-read since the lease last may have expired.
+
+    The keys under an expired lease vanish.
+    """
     is_taking_over_lease: bool = False
-    """Whether the lease is that of the previous daemon, whose last requests may still take effect or are unknown.
+    """Whether the daemon is still taking over the lease of the previous daemon.
+
+    The previous daemon's last requests may still take effect, or their outcome is unknown.
 
     Meanwhile, members get no updates, and those that lead keep leading.
     """
     daemon_revision: int = 0
-    """The revision of `keys.build_daemon_key`, on which each change depends; 0: no daemon has inherited the lease."""
+    """The revision of the daemon's own etcd key, which every transaction has as a condition.
+
+    It is 0 if no daemon has inherited the lease. `keys.build_daemon_key` builds the key.
+    """
     local_members: PersistentMap[int, LocalMember] = field(default_factory=PersistentMap)
-    """The members under this daemon's lease, by connection number; those without one have negative numbers."""
+    """The members under this daemon's lease, by connection number.
+
+    Members without a connection have negative numbers.
+    """
     member_numbers: PersistentMap[MemberIndexKey, tuple[int, ...]] = field(default_factory=PersistentMap)
-    """The numbers of the local members by name, and by location. Usually there is one for each."""
+    """The connection numbers of the local members, indexed by member name and by location.
+
+    Usually there is one number for each.
+    """
     members_by_pending_change: PersistentMap[int, int] = field(default_factory=PersistentMap)
-    """The number of the member for each change that is under way."""
+    """The member's connection number for each etcd transaction in flight, by transaction number."""
     last_change_number: int = 0
     last_adopted_number: int = 0
     takeover_change: int | None = None
-    """The number of the change that shuts out the previous daemon, if it is under way."""
+    """The number of the etcd transaction that takes over the previous daemon's lease, while in flight."""
     has_shut_out_predecessor: bool = False
-    """Whether the previous daemon is shut out, but the watch has yet to deliver the changes before that."""
+    """Whether the previous daemon's requests can no longer take effect, while the watch still lags behind.
+
+    The watch has yet to deliver the changes from before the takeover of the lease.
+    """
     hand_overs: tuple[PendingHandOver, ...] = ()
     next_check_at: float = inf
-    """The time at which the next member needs a check, even if nothing happens."""
+    """The earliest time at which a local member must be reconciled, even if no event arrives."""
 
     @property
     def lease(self) -> GrantedLease | None:
@@ -162,21 +194,21 @@ class PeersSession:
 
     @property
     def revision(self) -> int:
-        """The revision up to which the groups are known."""
+        """The etcd revision up to which the groups are known."""
         return self.follower.revision
 
     @property
     def is_current(self) -> bool:
-        """Whether the groups were listed, and the watch can continue from there."""
+        """Whether the groups' keys have been read from etcd, so that the watch can continue from there."""
         return self.follower.is_current
 
     @property
     def last_error(self) -> str:
-        """The reason why the store does not answer; empty: it does."""
+        """The reason why the store does not answer, or empty if it answers."""
         return "" if self.follower.outage is None else self.follower.outage.reason
 
     def has_valid_lease(self, now: float, rules: SessionRules) -> bool:
-        """Return whether the lease certainly lasts, so that members may lead under it."""
+        """Return whether the lease is certain to be still valid, so that members may lead under it."""
         return self.follower.has_valid_lease(now, rules)
 
     def get_group(self, local: LocalMember) -> GroupState:
@@ -184,7 +216,10 @@ class PeersSession:
         return self.groups.get(local.group) or GroupState()
 
     def with_local_member(self, number: int, local: LocalMember) -> PeersSession:
-        """Return the state with a new or changed local member. Its name and its services never change."""
+        """Return a copy of the session in which a local member is added or updated.
+
+        A member's name and its services never change.
+        """
         state = replace(
             self,
             local_members=self.local_members.with_entry(number, local),
@@ -198,7 +233,7 @@ class PeersSession:
         return replace(state, member_numbers=member_numbers)
 
     def drop_local_member(self, number: int) -> PeersSession:
-        """Return the state without a local member."""
+        """Return a copy of the session from which a local member is removed."""
         local, member_numbers = self.local_members[number], self.member_numbers
         for each in local.index_keys:
             others = tuple(other for other in member_numbers[each] if other != number)
@@ -248,7 +283,7 @@ class PeerUpdated:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoppedLeading:
-    """A member has ended the work of a term, as it was asked, or by itself."""
+    """A member has stopped working as the leader, on request or by itself."""
 
     number: int
     token: int
@@ -258,7 +293,7 @@ class StoppedLeading:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeaveRequested:
-    """A member has stopped leading, and leaves."""
+    """A member asks to leave its group, and no longer leads."""
 
     number: int
 
@@ -279,7 +314,7 @@ class PeerProcessEnded:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HandOverRequested:
-    """A member or an operator asks the leader to hand over."""
+    """A member or an operator asks a group's leader to pass the leadership to another member."""
 
     number: int
     request: int = 0
@@ -309,7 +344,10 @@ Event = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WatchProcess:
-    """Watch for the end of a member's process. Answer: PeerProcessEnded, at once if there is none."""
+    """Watch for the end of a member's process.
+
+    The answer is `PeerProcessEnded`, which comes at once if there is no such process.
+    """
 
     number: int
     process: ProcessId
@@ -328,7 +366,7 @@ class JoinRefused:
 
     number: int
     kind: RefusalKind
-    """The kind of refusal. `taken`: the identifier is in use. `etcd`: the store refuses the user or the write."""
+    """The kind of refusal: `taken` if the identifier is in use, `etcd` if etcd refuses the user or write."""
     reason: str
 
 
@@ -338,13 +376,16 @@ class LeadershipStatus:
 
     number: int
     token: int
-    """The fencing token of the member's term; 0: it does not lead."""
+    """The fencing token of the member's term, or 0 if the member does not lead."""
     until: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StopLeading:
-    """Ask a member to end the work of its term. Answer: StoppedLeading."""
+    """Ask a member to stop working as the leader.
+
+    The answer is `StoppedLeading`.
+    """
 
     number: int
     token: int
@@ -360,7 +401,10 @@ class ForgetMember:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupChanged:
-    """A group has changed; `PeersSession.groups` has its new state."""
+    """The members or the leader of a group have changed.
+
+    `PeersSession.groups` has the group's new state.
+    """
 
     group: str
     change: GroupChange
@@ -370,14 +414,14 @@ class GroupChanged:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HandOverAnswered:
-    """The answer to `HandOverRequested`."""
+    """Tell the requester of a leadership hand-over who leads now, or why the request failed."""
 
     number: int
     request: int
     to: str = ""
     """The new leader."""
     kind: FailureKind | None = None
-    """The kind of failure; None: another member leads."""
+    """The kind of failure, or None if another member now leads."""
     reason: str = ""
 
 

@@ -23,20 +23,26 @@ from quaestor_actors.core.store import MAX_OPERATIONS, Condition, Delete, HasRev
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WriteSlot:
-    """A key of the daemon that one write at a time changes."""
+    """An etcd key that each write also changes, so that a retried write takes effect only once.
+
+    The key belongs to the daemon, and one write at a time uses it.
+    """
 
     key: str
     revision: int = 0
-    """The revision of the slot's last change; 0: it has yet to be created."""
+    """The etcd revision of the slot's last change, or 0 if its key has yet to be created."""
 
     def is_lost(self, found: KeyValue | None) -> bool:
-        """Return whether etcd has lost the slot's last change: the lease has ended, or its data is an older copy."""
+        """Return whether etcd has lost the last change of the slot's key.
+
+        That happens if the lease has ended, or etcd's data is an older copy.
+        """
         return found is None or found.mod_revision < self.revision
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WriteSlotPool:
-    """All slots of a daemon under one lease."""
+    """The pool of write slots that a peers daemon has under one lease."""
 
     prefix: str
     """The key prefix of these slots. No other daemon uses it, not even a successor with the same lease."""
@@ -47,17 +53,23 @@ class WriteSlotPool:
     last_number: int = 0
 
     def acquire(self) -> tuple[WriteSlotPool, WriteSlot]:
-        """Return the pool without one slot, and that slot for a write."""
+        """Take a slot for a write, and return the updated pool and the slot."""
         if self.free_slots:
             return replace(self, free_slots=self.free_slots[:-1]), self.free_slots[-1]
         return replace(self, last_number=self.last_number + 1), WriteSlot(key=f"{self.prefix}{self.last_number + 1}")
 
     def release(self, slot: WriteSlot) -> WriteSlotPool:
-        """Return the pool after a write whose outcome is known. The slot may belong to the previous lease."""
+        """Return the pool with the slot free again, after a write whose outcome is known.
+
+        The slot may belong to the previous lease.
+        """
         return replace(self, free_slots=(*self.free_slots, slot)) if slot.key.startswith(self.prefix) else self
 
     def abandon(self, slot: WriteSlot) -> WriteSlotPool:
-        """Return the pool after a write whose outcome is unknown. The slot may belong to the previous lease."""
+        """Return the pool with the slot set aside, after a write whose outcome is unknown.
+
+        The slot may belong to the previous lease.
+        """
         return (
             replace(self, unresolved_slots=(*self.unresolved_slots, slot)) if slot.key.startswith(self.prefix) else self
         )
@@ -67,17 +79,20 @@ class WriteSlotPool:
         return replace(self, free_slots=())
 
     def plan_closing(self) -> tuple[tuple[WriteSlot, ...], tuple[Operation, ...]]:
-        """Return the next slots to close, and the operations that do it."""
+        """Return the next batch of unresolved slots, and the etcd operations that delete their keys."""
         slots = self.unresolved_slots[:MAX_OPERATIONS]
         return slots, tuple(Delete(key=each.key) for each in slots)
 
     def forget_closed(self, slots: Collection[WriteSlot]) -> WriteSlotPool:
-        """Return the pool without these unresolved slots, which have been closed."""
+        """Return the pool without the given unresolved slots, whose keys have been deleted."""
         return replace(self, unresolved_slots=tuple(each for each in self.unresolved_slots if each not in slots))
 
 
 class WritePhase(StrEnum):
-    """The phases of a write. Each request that changes the slot stores the phase's name there."""
+    """The phases of an exactly-once write to etcd.
+
+    Each request that changes the slot stores the phase's name there.
+    """
 
     WRITE = "write"
     CLOSE = "close"
@@ -90,7 +105,7 @@ class WriteResult:
 
     slot: WriteSlot
     revision: int
-    """The revision at which the write took effect; 0: it has not, and never will."""
+    """The etcd revision at which the write took effect, or 0 if it has not and never will."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,7 +121,10 @@ class WriteInFlight:
     """Whether a request was not answered, and may still take effect."""
 
     def build_transaction(self) -> tuple[tuple[Operation, ...], tuple[Condition, ...]]:
-        """Return the operations and conditions of the next request, unless that only reads the slot."""
+        """Return the operations and conditions of the write's next etcd transaction.
+
+        This does not apply to the phase that only reads the slot.
+        """
         own = HasRevision(key=self.slot.key, mod_revision=self.slot.revision)
         put = Put(key=self.slot.key, value=self.phase, lease=self.lease)
         if self.phase is WritePhase.CLOSE:
@@ -114,11 +132,11 @@ class WriteInFlight:
         return (*self.operations, put), (own, *self.conditions)
 
     def on_no_answer(self) -> WriteInFlight:
-        """Return the write after a request without an answer."""
+        """Return the write's new state after etcd has not answered a request."""
         return replace(self, has_unanswered_request=True)
 
     def on_answer(self, outcome: Outcome) -> WriteInFlight | WriteResult:
-        """Return the write after the answer to a transaction."""
+        """Return the write's new state, or its result, after etcd has answered a transaction."""
         if outcome.succeeded:
             slot = replace(self.slot, revision=outcome.revision)
             return WriteResult(slot=slot, revision=outcome.revision if self.phase is WritePhase.WRITE else 0)
@@ -127,11 +145,14 @@ class WriteInFlight:
         return replace(self, phase=WritePhase.READ_SLOT if self.phase is WritePhase.CLOSE else WritePhase.CLOSE)
 
     def on_error(self) -> WriteInFlight:
-        """Return the write after an error of etcd that does not tell whether the request has taken effect."""
+        """Return the write's new state after an etcd error that leaves the request's outcome unknown."""
         return replace(self, phase=WritePhase.READ_SLOT)
 
     def on_slot_read(self, found: KeyValue | None) -> WriteInFlight | WriteResult | None:
-        """Return the write after the slot was read; None: the outcome stays unknown, as the slot is lost."""
+        """Return the write's new state, or its result, after its slot has been read from etcd.
+
+        Return None if the slot is lost, so that the outcome stays unknown.
+        """
         if found is None or self.slot.is_lost(found):
             return None
         if found.mod_revision == self.slot.revision:

@@ -1,4 +1,4 @@
-"""The space of an etcd of groups as JSON, for the daemon's snapshot and for `quaestor peers`."""
+"""Converts the disk usage of the groups' etcd to JSON, for the daemon's snapshot and `quaestor peers`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 def describe_database_space(space: DatabaseSpace | None) -> SpaceSnapshot | None:
-    """Return the space of a database as plain data; None: it is not known."""
+    """Return the size, usage and quota of an etcd database as JSON data, or None if they are unknown."""
     if space is None:
         return None
     return {

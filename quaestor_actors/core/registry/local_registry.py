@@ -1,8 +1,8 @@
-"""The registrations of this machine, each with its owner.
+"""The service registrations of this machine, each with the agent that owns it.
 
 An owner (an agent) first announces all its registrations, then sends changes. It may repeat both after a restart,
-because a repetition changes nothing. After its own restart, the registry sends its followers nothing until all awaited
-owners have announced their registrations. Until then followers keep their last view.
+because a repetition changes nothing. After its own restart, the registry sends its subscribers nothing until all
+awaited owners have announced their registrations. Until then subscribers keep their last view.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from quaestor_actors.core.location import Location, Registration
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OwnedRegistration:
-    """A registration and its owner."""
+    """A service registration together with the name of the agent that owns it."""
 
     registration: Registration
     owner: str
@@ -24,7 +24,7 @@ class OwnedRegistration:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocalRegistry:
-    """All registrations by location, and the owners that have not announced theirs yet."""
+    """The service registrations of this machine, and the agents that have yet to announce theirs."""
 
     entries: Mapping[Location, OwnedRegistration] = field(default_factory=lambda: MappingProxyType({}))
     awaited_owners: frozenset[str] = frozenset()

@@ -1,4 +1,6 @@
-"""The keys of locations in the store: `services/{scope}/{service}/{host}/{port}/{http|https}`, as in the original.
+"""Builds and parses the etcd keys of service locations.
+
+The format is `services/{scope}/{service}/{host}/{port}/{http|https}`, as in the original.
 
 `/` and `%` within a part are written as `%2F` and `%25`. Each location has exactly one key, and a key that is spelled
 differently has no location.
@@ -26,7 +28,7 @@ def build_location_key(location: Location) -> str:
 
 
 def parse_location_key(key: str) -> Location | None:
-    """Return the location of a key, or None if the key has none."""
+    """Parse an etcd key into a service location, or return None if it is not a location's key."""
     parts = key.removeprefix(PREFIX).split("/")
     if not key.startswith(PREFIX) or len(parts) != _KEY_PART_COUNT:
         return None
@@ -52,5 +54,5 @@ def escape_key_part(part: str) -> str:
 
 
 def unescape_key_part(part: str) -> str:
-    """Return the text of an escaped part."""
+    """Return one part of an etcd key with the escaping of `/` and `%` undone."""
     return _ESCAPE_SEQUENCE.sub(lambda found: "/" if found[0] == "%2F" else "%", part)

@@ -1,4 +1,6 @@
-"""The owner of a lease in the shared store: a record at `quaestor/owners/{lease}`, under that lease.
+"""Encodes the etcd record that says which cluster owns a lease.
+
+The record is at `quaestor/owners/{lease}`, under that lease.
 
 The locations themselves cannot name their owner, because the original stores the service's name as their value.
 """
@@ -24,12 +26,12 @@ class LeaseOwner:
 
 
 def build_owner_key(lease: int) -> str:
-    """Return the key of the record for a lease."""
+    """Return the etcd key of the record that names a lease's owner."""
     return f"{PREFIX}{lease:x}"
 
 
 def parse_owner_key(key: str) -> int | None:
-    """Return the lease of a record's key, or None if it is another key."""
+    """Return the lease ID in the key of an owner record, or None if it is another kind of key."""
     digits = key.removeprefix(PREFIX)
     if not key.startswith(PREFIX) or not digits or set(digits) - set("0123456789abcdef"):
         return None
@@ -45,13 +47,13 @@ if TYPE_CHECKING:
 
 
 def encode_owner(owner: LeaseOwner) -> str:
-    """Return the value of a record."""
+    """Return a lease's owner as the JSON text that is stored in etcd."""
     document: _OwnerJson = {"cluster": owner.cluster, "host": owner.host, "pid": owner.pid}
     return json.dumps(document)
 
 
 def decode_owner(text: str) -> LeaseOwner | None:
-    """Return the owner that a value names, or None if the value is no record."""
+    """Decode a lease's owner from JSON text, or return None if the text is no owner record."""
     try:
         document = json.loads(text)
     except ValueError:

@@ -1,4 +1,4 @@
-"""Keeps the shared store in step with this machine's registrations, and followers in step with the store.
+"""Writes this machine's service registrations to etcd, and tells subscribers what etcd holds.
 
 `core.follower` holds the lease and follows the store. Keys that differ from this machine's registrations are written or
 deleted, one request at a time. Every decision compares the current state with the wanted one, and never relies on
@@ -33,13 +33,16 @@ from quaestor_actors.core.store import MAX_OPERATIONS, NO_LEASE, KeyValue, Listi
 from quaestor_actors.core.store_requests import RevokeLease, WriteDone, WriteFailed, WriteKeys
 
 MIN_OUTAGE_S = 1.0
-"""The seconds after which a store error counts as an outage. Before, no lease has ended; nobody is told."""
+"""The seconds after which a store error counts as an outage.
+
+Before that, no lease has ended, and the error is not reported.
+"""
 
 MIN_REWRITE_INTERVAL_S = 1.0
-"""The least seconds between two writes of a key that another client deletes again and again."""
+"""The minimum seconds between two writes of a key that another client keeps deleting."""
 
 TouchedLocations = set[Location] | None
-"""Locations whose registration may have changed; None: all of them."""
+"""The locations whose registration may have changed, or None for all locations."""
 
 _NO_TLS = ClientTls()
 
@@ -52,14 +55,14 @@ def create_registrar(
     previous_lease: int = NO_LEASE,
     kept_incarnations: Mapping[str, tuple[int, int]] | None = None,
 ) -> RegistrarState:
-    """Return the initial state.
+    """Return the initial state of the registrar, which syncs service registrations with etcd.
 
     Args:
         now: monotonic seconds.
-        fallback: the registrations that followers get until the store answers for the first time.
+        fallback: the registrations that subscribers get until the store answers for the first time.
         lease: the predecessor's lease, which the registrar keeps using if it is still alive.
         previous_lease: the predecessor's lease, which the registrar replaces by a new one.
-        kept_incarnations: the predecessor's incarnations, so that followers see the same incarnations.
+        kept_incarnations: the predecessor's incarnations, so that subscribers see the same incarnations.
     """
     return RegistrarState(
         fallback=tuple(fallback),
@@ -74,7 +77,7 @@ def create_registrar(
 def decide(
     state: RegistrarState, event: Event, now: float, rules: RegistrarRules
 ) -> tuple[RegistrarState, list[Effect]]:
-    """Return the next state, and the effects to perform."""
+    """Apply one event to the registrar, and return the new state and the effects to perform."""
     state, touched, effects = _handle_event(state, event, now, rules)
     state = _clear_error_if_recovered(state, now, rules)
     state, expired = _drop_expired_holds(state, now)
@@ -109,7 +112,7 @@ def compute_next_deadline(state: RegistrarState, now: float, rules: RegistrarRul
 
 
 def classify_store_state(state: RegistrarState, now: float) -> StoreConnectionState:
-    """Return the state of the connection to the store, for people."""
+    """Return the state of the connection to the store, as it is shown to users."""
     if state.has_listed:
         return StoreConnectionState.DEGRADED if _is_outage(state, now) else StoreConnectionState.FOLLOWING
     return StoreConnectionState.CONNECTING if state.view is None else StoreConnectionState.FALLBACK
@@ -201,7 +204,10 @@ def _apply_follower_update(
 def _with_listing(
     state: RegistrarState, listing: Listing, now: float, rules: RegistrarRules, *, holds: bool
 ) -> tuple[RegistrarState, list[LogWarning]]:
-    """Return the state with exactly the listed locations, and warnings. With `holds`, vanished ones are held."""
+    """Replace the stored locations by a full listing from etcd, and return the new state and warnings.
+
+    With `holds`, locations that have vanished stay in the view for a grace period.
+    """
     stored: dict[str, StoredLocation] = {}
     unknown_keys: list[str] = []
     for entry in listing.entries:
@@ -240,7 +246,7 @@ def _with_listing(
 def _with_batch(
     state: RegistrarState, batch: WatchBatch, now: float, rules: RegistrarRules
 ) -> tuple[RegistrarState, set[Location], list[LogWarning]]:
-    """Return the state after changes in the store, the locations that have changed, and warnings."""
+    """Apply a batch of etcd watch events, and return the new state, the changed locations and warnings."""
     holds = _must_hold_vanished_locations(state, now)
     stored, held = dict(state.stored_locations), dict(state.held_locations)
     touched: set[Location] = set()
@@ -271,7 +277,7 @@ def _with_batch(
 
 
 def _with_longer_holds(state: RegistrarState, now: float, rules: RegistrarRules) -> RegistrarState:
-    """Return the state when the store answers again: after an outage, held locations are held for the full time."""
+    """Restart the grace period of the vanished locations when the store answers again after an outage."""
     if not state.held_locations or not _is_outage(state, now):
         return state
     until = now + rules.hold_s
@@ -334,7 +340,7 @@ def _warn_of_unknown_keys(state: RegistrarState, unknown_keys: list[str]) -> tup
     return replace(state, has_warned_of_unknown_keys=True), [LogWarning(text=text)]
 
 
-# The view of followers
+# The view of subscribers
 
 
 def _may_notify(state: RegistrarState, now: float, rules: RegistrarRules) -> bool:
@@ -344,7 +350,7 @@ def _may_notify(state: RegistrarState, now: float, rules: RegistrarRules) -> boo
 
 
 def _drop_expired_holds(state: RegistrarState, now: float) -> tuple[RegistrarState, set[Location]]:
-    """Return the state without the locations that were held long enough, and these locations.
+    """Drop the vanished locations whose grace period is over, and return the new state and those locations.
 
     While the store does not answer, none expires: their owners cannot register again.
     """
@@ -361,10 +367,10 @@ def _drop_expired_holds(state: RegistrarState, now: float) -> tuple[RegistrarSta
 def notify_followers(
     state: RegistrarState, touched: Iterable[Location] | None, rules: RegistrarRules
 ) -> tuple[RegistrarState, list[NotifyFollowers]]:
-    """Return the state with the current view, and the notification of its changes, if there are any.
+    """Update the subscribers' view of the registry, and return the new state and any notification for them.
 
     Args:
-        state: the state with the last view; without one, followers get a whole new view.
+        state: the state with the last view; without one, subscribers get a whole new view.
         touched: the only locations that may have changed; None: any may have.
         rules: say how to connect to the locations of others.
     """
@@ -450,7 +456,7 @@ def _clear_error_if_recovered(state: RegistrarState, now: float, rules: Registra
 
 
 def _plan_next_write(state: RegistrarState, now: float) -> tuple[RegistrarState, list[WriteKeys]]:
-    """Return the state, and the next write, if one is due and possible.
+    """Return the new state and the next write of registrations to etcd, if one is due and possible.
 
     A key under another cluster's lease is left alone: that cluster serves at this location as well. When its lease
     ends, the key is written under ours. A key without lease is the original's, which never deletes what has stopped
@@ -488,7 +494,7 @@ def _plan_next_write(state: RegistrarState, now: float) -> tuple[RegistrarState,
 
 
 def _handle_write_done(state: RegistrarState, done: WriteDone, now: float) -> RegistrarState:
-    """Return the state after a write has succeeded."""
+    """Return the registrar's state, updated with the keys that a successful write has put and deleted."""
     stored = dict(state.stored_locations)
     if done.revision > state.follower.revision:
         # Otherwise the watch has already delivered these puts, and perhaps later changes.
@@ -534,7 +540,10 @@ def _needs_put(state: RegistrarState, key: str) -> bool:
 
 
 def _needs_removal(state: RegistrarState, key: str) -> bool:
-    """Return whether a key under one of our leases has no registration on this machine that belongs in the store."""
+    """Return whether a key under one of our leases is stale and must be deleted from the store.
+
+    It is stale if this machine has no registration for it that belongs in the store.
+    """
     stored = state.stored_locations.get(key)
     return not _belongs_in_store(state, key) and stored is not None and stored.lease in state.own_leases
 
@@ -545,7 +554,7 @@ def _belongs_in_store(state: RegistrarState, key: str) -> bool:
 
 
 def _plan_lease_revocation(state: RegistrarState) -> tuple[RegistrarState, list[RevokeLease]]:
-    """Return the revocation of the predecessor's lease once no key is left under it, and the state without it."""
+    """Return the new state and an effect that revokes the previous registrar's lease once it has no keys."""
     is_busy = state.is_writing or state.dirty_keys or not state.is_complete or not _may_write(state)
     if (
         state.previous_lease == NO_LEASE

@@ -1,4 +1,7 @@
-"""The registrar's state, the events that it takes in, and the effects that it asks for; `registrar` has the rules."""
+"""The state, events and effects of the registrar, which syncs service registrations with etcd.
+
+The module `registrar` has the decision logic.
+"""
 
 from __future__ import annotations
 
@@ -22,9 +25,9 @@ class RegistrarRules:
     refresh_s: float = 1.0
     """The seconds between two renewals of the lease, which also show whether the store answers."""
     first_view_wait_s: float = 3.0
-    """The seconds to wait for the store's first answer, before followers get a view without it."""
+    """The seconds to wait for the store's first answer before subscribers get a view without it."""
     hold_s: float = 3.0
-    """The seconds for which other clusters' locations stay in the view if they vanish right after an outage.
+    """The seconds for which other clusters' locations are still listed if they vanish just after an outage.
 
     Their owners had the outage, too.
     """
@@ -34,7 +37,7 @@ class RegistrarRules:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoredLocation:
-    """A location as the store has it."""
+    """A service location with the revisions and the lease of its key in etcd."""
 
     location: Location
     incarnation: int
@@ -46,7 +49,7 @@ class StoredLocation:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HeldLocation:
-    """Another cluster's location that vanished from the store right after an outage, and stays in the view."""
+    """Another cluster's location that vanished from etcd just after an outage, and is kept for a while."""
 
     registration: Registration
     expires_at: float
@@ -61,44 +64,50 @@ class RegistrarState:
     own_registrations: Mapping[str, Registration] = field(default_factory=dict)
     """The registrations of this machine, by key."""
     is_complete: bool = False
-    """Whether all owners have announced their registrations; before that, nothing is deleted."""
+    """Whether all agents of this machine have announced their registrations.
+
+    Before that, nothing is deleted from the store.
+    """
     fallback: tuple[Registration, ...] = ()
-    """The registrations that are in the view until the store answers for the first time."""
+    """The registrations that subscribers get until the store answers for the first time."""
 
     stored_locations: Mapping[str, StoredLocation] = field(default_factory=dict)
     """The locations in the store, by key."""
     has_listed: bool = False
-    """Whether the store has ever answered with a list."""
+    """Whether the registrar has read the full list of keys from the store at least once."""
     kept_incarnations: Mapping[str, tuple[int, int]] = field(default_factory=dict)
-    """`create_revision` and incarnation, by key, of locations that kept an older incarnation; for a successor."""
+    """The `create_revision` and the incarnation of each location that kept an older incarnation, by key.
+
+    A successor of the registrar needs them.
+    """
     has_warned_of_unknown_keys: bool = False
     """Whether a warning was logged about keys in the store that are no locations."""
 
     own_leases: frozenset[int] = frozenset()
     """All leases that this registrar, and its predecessor here, have had."""
     previous_lease: int = NO_LEASE
-    """A predecessor's lease, to be revoked when no key is left under it."""
+    """The previous registrar's lease, which is revoked when no key is left under it."""
 
     dirty_keys: frozenset[str] = frozenset()
     """Keys that may have to be written or deleted."""
     recent_writes: Mapping[str, tuple[int, float]] = field(default_factory=dict)
-    """The lease and the time of the last write, by key; of recent writes only."""
+    """The lease and the time of the last write of each recently written key."""
     is_writing: bool = False
     pending_removals: Mapping[str, StoredLocation] = field(default_factory=dict)
-    """The keys that the last write was to delete, as they were in the store then."""
+    """The locations that the last write was to delete, by key, with their revisions at that time."""
     has_last_write_succeeded: bool = True
     """Whether the last write has succeeded."""
     next_write_at: float = 0.0
     """The earliest time of the next write after a failure."""
     rewrite_at: float | None = None
-    """The time at which a key that was just written, and lost, may be written again."""
+    """The earliest time at which a key that vanished just after being written may be written again."""
 
     hold_until: float = 0.0
-    """The time before which other clusters' locations that vanish are held in the view."""
+    """The time until which other clusters' locations get a grace period if they vanish from the store."""
     held_locations: Mapping[Location, HeldLocation] = field(default_factory=dict)
 
     view: Mapping[Location, Registration] | None = None
-    """The registrations that followers know; None: they know nothing yet."""
+    """The registrations that subscribers have been sent, or None before the first notification."""
     created_at: float = 0.0
 
     @property
@@ -108,7 +117,7 @@ class RegistrarState:
 
     @property
     def last_error(self) -> StoreOutage | None:
-        """The reason why the store cannot be used now; None: it can."""
+        """The reason why the store cannot be used now, or None if it can."""
         return self.follower.outage
 
 
@@ -126,7 +135,7 @@ class OwnRegistrationsChanged:
 
 @dataclass(frozen=True, slots=True)
 class OwnRegistrationsComplete:
-    """All owners have announced their registrations."""
+    """All agents of this machine have announced their registrations."""
 
 
 Event = follower.FollowerEvent | OwnRegistrationsChanged | OwnRegistrationsComplete | WriteDone | WriteFailed
@@ -137,10 +146,10 @@ Event = follower.FollowerEvent | OwnRegistrationsChanged | OwnRegistrationsCompl
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NotifyFollowers:
-    """Send followers the registrations to add or replace, and the locations to remove."""
+    """Send the registry's subscribers the registrations to add or replace, and the locations to remove."""
 
     is_snapshot: bool
-    """Whether the added registrations replace all that the followers know."""
+    """Whether the added registrations replace everything that the subscribers know."""
     added_registrations: tuple[Registration, ...] = ()
     removed_locations: tuple[Location, ...] = ()
 

@@ -1,7 +1,9 @@
-"""The registry's answer to an `OfferQuestion`, on behalf of the balancers that cannot be asked.
+"""Estimates whether balancers that cannot be asked directly already know a new location.
 
-Those are balancers outside the cluster, of lost hosts, and of hosts with an earlier version. They follow the store. So
-the new location must be there, and they get a moment to check it.
+This is the registry's answer to an `OfferQuestion` on their behalf.
+
+They are the balancers outside the cluster, of lost hosts, and of hosts with an earlier version. They watch the store.
+So the new location must be there, and they get a moment to check it.
 """
 
 from __future__ import annotations
@@ -10,11 +12,17 @@ from quaestor_actors.core.offer_question import OfferQuestion
 from quaestor_actors.core.registry.registrar_state import RegistrarState
 
 PROPAGATION_DELAY_S = 0.5
-"""The seconds for a balancer to read a new key, and check health and load. `recent_writes` covers them."""
+"""The seconds that a balancer needs to read a new location from etcd and check its health and load.
+
+`recent_writes` keeps its entries for at least this long.
+"""
 
 
 def find_objection(state: RegistrarState, question: OfferQuestion, now: float) -> str:
-    """Return why followers of the store may know the replaced locations but not the new one; empty: no reason."""
+    """Return why balancers that watch etcd may know the replaced locations but not yet the new one.
+
+    The text is empty if there is no such reason.
+    """
     if state.view is None:
         return "has not read the store yet"
     keys = {

@@ -12,7 +12,7 @@ from typing import Final
 
 MASK: Final = "***"
 NEW_MASK: Final = "*** (new)"
-"""The mask for a secret that was not there before a change."""
+"""The text that is shown instead of a secret that is new in a changed configuration."""
 
 _SECRET_NAME: Final = re.compile(
     r"(?<!by)pass(?!age|eng|ive|ing)|pwd|secret|token|credential|cookie|bearer|signature|auth(?!or(?!iz))"
@@ -22,18 +22,24 @@ _SECRET_NAME: Final = re.compile(
 _HARMLESS_NAME: Final = re.compile(
     r"^-*(?:max|min|num)(?![a-z])|(?:file|path|folder|dir|directory|ttl|size|length|limit|count)s?$", re.IGNORECASE
 )
-"""Names such as `--password-file` and `--max-tokens`: their values are no secrets."""
+"""The pattern of names whose values are no secrets, such as `--password-file` and `--max-tokens`."""
 
 _WORD: Final = re.compile(r"""(?:'[^']*(?:'|$)|"(?:\\.|[^"\\])*(?:"|$)|\\[^\n]|[^\s'"\\])+""", re.DOTALL)
-"""A word of a command line, with its quotes."""
+"""The pattern of one word of a command line, including its quotes."""
 _NAME_BEFORE_VALUE: Final = re.compile(r"""(?<![\w.-])(?P<name>[\w.-]++)(?:["'\\]*\s*[=:]\s*|(?P<space>\s+))""")
-"""A name before its value: `--name=`, `"name": `, `name: ` or, within quotes, `--name `."""
+"""The pattern of an option or key name whose value follows in the same word.
+
+Examples are `--name=`, `"name": `, `name: ` and, within quotes, `--name `.
+"""
 _NAME_BEFORE_NEXT_WORD: Final = re.compile(r"""^-[\w.-]+$|(?<![\w.-])[\w.-]++(?=["'\\]*[:=]$)""")
-"""A name whose value is the next word: `--name`, `name:`."""
+"""The pattern of an option or key name whose value is the next word, such as `--name` or `name:`."""
 _AUTHORIZATION_SCHEMES: Final = frozenset({"Basic", "Bearer", "Token"})
-"""The words after which the secret is one word further on, as in `Authorization: Bearer TOKEN`."""
+"""The HTTP authorization schemes that a secret follows, as in `Authorization: Bearer TOKEN`."""
 _PASSWORD_PREFIX: Final = re.compile(r"://(?:[^:/]*:)?|^[^:/]*:(?!//)")
-"""The part before the password in `scheme://user:password@host` and `user:password@host`; `scheme://token@host`."""
+"""The pattern of the part of an address that comes before its password or token.
+
+It matches in `scheme://user:password@host`, `user:password@host` and `scheme://token@host`.
+"""
 
 _LONG_KEY: Final = re.compile(
     r"(?<![\w+/.-])(?=[\w+/-]*\d)(?=[\w+/-]*[A-Z])(?=[\w+/-]*[a-z])[\w+-][\w+/-]{23,}={0,2}(?![\w.-])"
@@ -43,12 +49,15 @@ _LONG_KEY: Final = re.compile(
 
 
 def is_secret(name: str) -> bool:
-    """Return whether the value of this name may be a secret."""
+    """Return whether the name of a variable or option suggests that its value is a secret."""
     return _SECRET_NAME.search(name) is not None and _HARMLESS_NAME.search(name) is None
 
 
 def is_base64_key_tail(name: str, value: str) -> bool:
-    """Return whether a variable looks like the last line of a key in base64, whose padding reads as `=`."""
+    """Return whether `name=value` is probably the last line of a base64 key, and no real variable.
+
+    The key's padding reads as the `=` of an assignment.
+    """
     return value in {"", "="} and name.isalnum() and not name.isupper() and not name.islower()
 
 
@@ -101,6 +110,9 @@ def _mask_password(word: str, hide: Callable[[str], str]) -> str:
 
 
 def _precedes_secret(word: str) -> bool:
-    """Return whether the next word is a secret, as after `--password` and `Authorization:`."""
+    """Return whether a word announces that the next word is a secret, as `--password` does.
+
+    `Authorization:` is another example.
+    """
     found = _NAME_BEFORE_NEXT_WORD.search(word)
     return found is not None and is_secret(found[0])

@@ -1,4 +1,4 @@
-"""Undoes the escapes that programs put into their output, and finds the original place of each decoded byte.
+"""Decodes escape sequences in program output, and maps decoded bytes back to their original offsets.
 
 One step undoes the escapes of JSON, Python, C, shells, URLs, forms, HTML and SQL together. A secret may itself contain
 what looks like an escape. So callers decode the secret in the same way, and compare the results of all steps.
@@ -12,13 +12,19 @@ from collections.abc import Iterable
 from typing import Final
 
 Span = tuple[int, int]
-"""The start and the end of a part of a text."""
+"""The start offset and the end offset of a part of a text."""
 
 _MAX_DECODING_STEPS: Final = 5
-"""The maximum number of decoding steps: enough for a URL in Python in JSON in JSON, and the spaces that remain."""
+"""The maximum number of nested layers of escaping that are decoded.
+
+That is enough for a URL in Python in JSON in JSON, and for the spaces that remain.
+"""
 
 _SPACE_TRANSLATION: Final = bytes.maketrans(bytes([*range(0x1B), *range(0x1C, 0x20), 0x7F, ord("+")]), b" " * 33)
-"""Maps `+` and control characters to spaces, as web forms and lines that were cleaned for a screen have them."""
+"""The translation table that turns `+` and control characters into spaces.
+
+Web forms write a space as `+`, and lines that were cleaned for a screen have spaces for control characters.
+"""
 
 _ESCAPE_PATTERN: Final = re.compile(
     rb"(?=[\\%&'\" \x1b])(?:"
@@ -35,7 +41,7 @@ _ESCAPE_PATTERN: Final = re.compile(
 
 
 def encode_utf8(text: str) -> bytes:
-    """Return a text in UTF-8, with the bytes that were not UTF-8 as they were."""
+    """Encode a text as UTF-8, and restore any non-UTF-8 bytes that it holds as surrogate escapes."""
     try:
         return text.encode(errors="surrogateescape")
     except UnicodeEncodeError:
@@ -44,7 +50,10 @@ def encode_utf8(text: str) -> bytes:
 
 
 def decode_in_steps(text: bytes) -> list[bytes]:
-    """Return a text after each step of decoding. The first has the length of the text, and all its escapes."""
+    """Decode a text's escape sequences layer by layer, and return the text after each step.
+
+    The first result has the length of the text, and still has all its escapes.
+    """
     steps = [text.translate(_SPACE_TRANSLATION)]
     while (
         len(steps) <= _MAX_DECODING_STEPS and (decoded := _ESCAPE_PATTERN.sub(_decode_escape, steps[-1])) != steps[-1]
@@ -54,7 +63,7 @@ def decode_in_steps(text: bytes) -> list[bytes]:
 
 
 def locate_before_decoding(spans: Iterable[Span], before: bytes) -> list[Span]:
-    """Return where parts of a decoded text were one step before."""
+    """Map spans in a decoded text to their offsets in the text before that decoding step."""
     starts, escapes, shift = [0], [(0, 0, 0)], 0
     for found in _ESCAPE_PATTERN.finditer(before):
         starts.append(found.start() - shift)

@@ -1,4 +1,4 @@
-"""Masks secrets in lines of a log, of which the first and the last may be parts of longer ones."""
+"""Masks secrets in log lines, even if the first or the last line is cut off within a secret."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Final
 from quaestor_actors.core.secrets.masking import Masker
 
 _ELLIPSIS: Final = "…".encode()
-"""The sign of a cut. Next to it, a masker also finds a part of a secret."""
+"""The ellipsis that shows where a line was cut off, so that the masker also finds partial secrets."""
 
 
 def mask_lines(

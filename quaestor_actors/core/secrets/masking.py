@@ -1,4 +1,4 @@
-"""Masks known secrets in the output of programs, also where they are encoded, cut off, or only a part of them shows."""
+"""Masks known secrets in the output of programs, even if they are encoded, truncated or partial."""
 
 from __future__ import annotations
 
@@ -16,35 +16,38 @@ from quaestor_actors.core.secrets.secret_values import MIN_PASSWORD_LENGTH, MIN_
 
 _KEY_BYTES: Final = 4
 _STRIDE: Final = MIN_SECRET_LENGTH - _KEY_BYTES + 1
-"""The step of the search. Four bytes at every third place meet the start of each form of six bytes or more."""
+"""The distance in bytes between the positions at which a text is looked up in the index of secrets.
+
+Four bytes at every third position meet the start of each form of six bytes or more.
+"""
 
 _ELLIPSIS: Final = "…".encode()
 _ELLIPSIS_PATTERN: Final = re.compile(rb"\.{3,}|%s|%s" % (_ELLIPSIS, _ELLIPSIS[::-1]))
-"""The sign that a text was cut here, in either direction of reading."""
+"""The pattern of an ellipsis that indicates truncated text, read forwards or backwards."""
 _CUT_WORD_PATTERN: Final = re.compile(rb"(?<![0-9A-Za-z])(?=(.{3,5}?)(\.{3}|%s))" % _ELLIPSIS)
-"""The rest of a cut word that is too short for the index."""
+"""The pattern of a word that an ellipsis truncates to fewer bytes than the index of secrets needs."""
 _PARTIAL_ESCAPE: Final = re.compile(rb"(?:\\[uUx]?[0-9a-fA-F]*|%[0-9a-fA-F]?|&#?\w*)$")
 _NOT_ASCII_RUN: Final = re.compile(r"[^\0-\x7f]+")
 _MAX_ESCAPE_LENGTH: Final = 10
 _URL_SAFE: Final = bytes.maketrans(b"+/", b"-_")
 _BASE64_WIDTHS: Final = (64, 76)
-"""The lines of `openssl base64` and of `base64`."""
+"""The line widths at which `openssl base64` and `base64` wrap their output."""
 _BASE64_END: Final = re.compile(rb"[\w /-]={0,2}")
 
 
 @dataclass(frozen=True, slots=True)
 class _SecretForm:
-    """One way to write a secret."""
+    """One form in which a secret may appear in output, such as plain, escaped, hex or base64."""
 
     text: bytes
     is_word: bool = False
-    """Whether the form is so short that it counts only as a whole word."""
+    """Whether this form of the secret is so short that it is masked only as a whole word."""
     shares_first_character: bool = False
     shares_last_character: bool = False
-    """Whether, in base64, the character after the form has bits of both the secret and its neighbour."""
+    """Whether the base64 character after this form mixes bits of the secret and of the following byte."""
 
     def compute_mask_span(self, text: bytes, start: int) -> Span:
-        """Return the part of a text to mask, where this form begins at `start`."""
+        """Return the span of `text` to mask when this form of the secret begins at `start`."""
         end = start + len(self.text)
         last = _BASE64_END.match(text, end) if self.shares_last_character else None
         has_first = self.shares_first_character and _BASE64_END.fullmatch(text[start - 1 : start]) is not None
@@ -52,11 +55,14 @@ class _SecretForm:
 
 
 _FormIndex = dict[bytes, list[tuple[int, _SecretForm]]]
-"""For four bytes near the beginning of forms: their offset in each form, and the form."""
+"""An index from four bytes near the start of a secret's form to their offset and that form."""
 
 
 class Masker:
-    """Masks a set of secrets in many lines. A line takes time in proportion to its length."""
+    """Replaces a fixed set of secrets by `***` in lines of text.
+
+    A line takes time in proportion to its length.
+    """
 
     def __init__(self, secrets: Iterable[str]) -> None:
         """Prepare for masking these secrets, such as the result of `select_secrets`."""
@@ -126,12 +132,12 @@ def mask_secrets(text: str, secrets: Iterable[str]) -> str:
 
 @lru_cache(maxsize=32)
 def prepare_masker(secrets: frozenset[str]) -> Masker:
-    """Return the masker for some secrets. Callers with the same secrets share one."""
+    """Return the masker for a set of secrets, from a cache that all callers share."""
     return Masker(secrets)
 
 
 def _list_forms(secret: str) -> Iterator[_SecretForm]:
-    """Yield the forms of a secret that decoding a text does not lead back to, and the secret itself."""
+    """Yield the secret itself, and the encodings of it that decoding escape sequences would not undo."""
     data = encode_utf8(secret)
     cleaned = "".join(each if each.isprintable() else " " for each in data.decode(errors="replace"))
     # In Python's escapes, `\xe4` is a character. In those of others, it is a byte. Headers of HTTP are read as Latin-1.
@@ -154,7 +160,10 @@ def _list_forms(secret: str) -> Iterator[_SecretForm]:
 
 
 def _list_lossy_forms(secret: str) -> Iterator[bytes]:
-    """Yield a secret as another encoding leaves it: with a sign for each byte, character or run that is not ASCII."""
+    """Yield the forms of a secret in which a lossy encoding has replaced the non-ASCII characters.
+
+    A placeholder stands for each such byte, each such character, or each run of them.
+    """
     for text in (secret, encode_utf8(secret).decode("latin-1"), _NOT_ASCII_RUN.sub("\ufffd", secret)):
         for sign in ("?", "\ufffd"):
             lossy = "".join(each if each.isascii() else sign for each in text)
@@ -164,7 +173,10 @@ def _list_lossy_forms(secret: str) -> Iterator[bytes]:
 
 
 def _list_base64_forms(data: bytes) -> Iterator[_SecretForm]:
-    """Yield the characters of base64 that depend only on a secret, after any number of other bytes."""
+    """Yield the base64 forms of a secret for each alignment that it can have in a longer encoded text.
+
+    Each form has only the characters that depend on the secret alone.
+    """
     for before in range(3):
         bits = 8 * (before + len(data))
         known = binascii.b2a_base64(bytes(before) + data)[before and before + 1 : bits // 6]
@@ -183,7 +195,7 @@ def _build_index(forms: Iterable[_SecretForm]) -> _FormIndex:
 
 
 def _find_candidates(text: bytes, index: _FormIndex) -> list[tuple[int, _SecretForm]]:
-    """Return the places at which a form may begin."""
+    """Return the offsets in a text at which a secret may begin, each with the form that may be there."""
     return [
         (at - offset, form)
         for at in range(0, len(text), _STRIDE)
@@ -194,7 +206,7 @@ def _find_candidates(text: bytes, index: _FormIndex) -> list[tuple[int, _SecretF
 
 
 def _find_truncated_forms(text: bytes, index: _FormIndex) -> Iterator[Span]:
-    """Yield the beginnings of forms that an ellipsis follows, each with the ellipsis."""
+    """Yield the spans of secrets that an ellipsis cuts short, including the ellipsis."""
     cuts = [found.span() for found in _ELLIPSIS_PATTERN.finditer(text)]
     for start, form in _find_candidates(text, index):
         for cut, end in cuts[(at := bisect_left(cuts, (start + MIN_SECRET_LENGTH, 0))) : at + 1]:

@@ -1,4 +1,4 @@
-"""Decides which values of an `envFile` are secrets, and which of their parts are secrets of their own.
+"""Decides which values of an `envFile` are secrets, and which parts of them must also be masked alone.
 
 A value is a secret unless it is plainly harmless. A mask over `production` would only hide the cause of an error.
 """
@@ -21,25 +21,34 @@ MIN_SECRET_LENGTH: Final = 6
 Such a short value is masked only as a whole word.
 """
 MIN_PASSWORD_LENGTH: Final = 3
-"""The length of the shortest value that is masked. Masking shorter ones would make a line unreadable."""
+"""The length of the shortest value that is masked.
+
+Masking shorter values would make a line unreadable.
+"""
 
 _EXTRA_SECRET_NAME: Final = re.compile(
     r"hook|private|mnemonic|licen[cs]e|(?<![a-z])(?:pin|t?otp|seed|psk|keys)(?![a-z])", re.IGNORECASE
 )
-"""More variable names that suggest a secret. In configuration keys, these words have other meanings."""
+"""The pattern of words that suggest a secret only in the name of an environment variable.
+
+In configuration keys, these words have other meanings.
+"""
 _SETTING_NAME: Final = re.compile(
     r"(?:^|[_.-]|^PG)(?:env|environment|stage|mode|profiles?|active|level|format|host|hostname|hosts|domain|server|addr"
     r"|address|region|zone|tz|timezone|lang|locale|user|username|name|db|database|schema|bucket|queue|version|driver"
     r"|adapter|engine|backend|module|file|path|dir|directory|home|root)$",
     re.IGNORECASE,
 )
-"""Names of settings. Ordinary words are harmless as their values."""
+"""The pattern of variable names for ordinary settings, whose values are not masked if they are words."""
 _SETTING_SUFFIX: Final = re.compile(
     r"[_.-](?:mode|type|class|method|algorithm|provider|realm|prefix|header|connection|disk|timeout|interval|lifetime"
     r"|expiry|expiration|ms|seconds|minutes|hours|days|bytes)$",
     re.IGNORECASE,
 )
-"""The suffixes that make any name a setting, as in `AUTH_MODE`. Words and numbers are harmless values then."""
+"""The pattern of suffixes that identify a variable as an ordinary setting, as in `AUTH_MODE`.
+
+The value of such a variable is not masked if it is a number or made of words.
+"""
 _BOOLEAN_VALUE: Final = re.compile(r"true|false|yes|no|on|off|none|null|(?:en|dis)abled?", re.IGNORECASE)
 _COMMON_VALUE: Final = re.compile(
     r"production|development|staging|testing|preview|sandbox|release|default|standard|require[d]?|prefer|always"
@@ -52,7 +61,10 @@ _WORD: Final = r"(?:[A-Z]?[a-z]{1,15}+\d{0,4}+|[A-Z]{1,5}+|[a-z0-9]{1,5}+)(?![A-
 _WORDS: Final = re.compile(rf"[./~]*+{_WORD}(?:[-_.,:/ ]++{_WORD})*+/?")
 _PATH: Final = re.compile(r"(?:~|\.{1,2})?/|[\w./-]+\.(?:ya?ml|json|toml|ini|conf|log|pem|crt|db|sock|txt|py|js)$")
 _LOWER_CASE_PATH: Final = re.compile(r"(?:/[._-]*+[a-z0-9]{1,11}+(?:[._-]++[a-z0-9]{1,11}+)*+[._-]*+){2,}+/?")
-"""A path whose parts are too short to be tokens. They need not be words, as in temporary directories."""
+"""The pattern of a lower-case path whose parts are too short to be secret tokens.
+
+The parts need not be words, as in temporary directories.
+"""
 _ADDRESS: Final = re.compile(
     r"(?:jdbc:)?(?P<scheme>[a-z][a-z0-9+]*+)://(?P<host>[a-z0-9_.,:\[\]-]*+)(?P<path>/[^?#@]*+)?", re.ASCII
 )
@@ -67,16 +79,22 @@ _VALUE: Final = re.compile(r"""'((?:\\.|[^'\\])*+)'|"([^"]*+)"|\{((?:[^}]|\}\})*
 _OPTION: Final = re.compile(r"(?<!\S)(?P<name>--?[\w.-]++|Bearer|Basic|Token) ++(?P<value>[^\s-]\S*+)")
 _LONG_WORD_CHARACTER: Final = r"""[^\s,;:&=/?#@"'()]"""
 _LONG_WORD: Final = re.compile(rf"(?<!{_LONG_WORD_CHARACTER})(?![A-Za-z]++=[^\s=,;&]){_LONG_WORD_CHARACTER}{{8,}}")
-"""A long word that is not the name of a setting, as `AccountName` in a connection string is."""
+"""The pattern of a word that is long enough to be a secret token.
+
+It leaves out the names of settings, such as `AccountName` in a connection string.
+"""
 
 
 def select_secrets(variables: Iterable[tuple[str, str]]) -> frozenset[str]:
-    """Return the values to mask among some variables, each of which is a name and a value."""
+    """Return the values that must be masked, given the names and values of variables."""
     return frozenset(value for name, value in variables if not _is_harmless(name, value.strip()))
 
 
 def select_credentials(variables: Iterable[tuple[str, str]], arguments: Sequence[str] = ()) -> frozenset[str]:
-    """Return the evident secrets among settings that are not meant to be secret, such as a whole environment."""
+    """Return the obvious secrets in variables and arguments that are mostly not secret.
+
+    A whole environment is an example.
+    """
     found = set(_find_named_secrets(" ".join(arguments)))
     for name, value in (*variables, *(("", argument) for argument in arguments)):
         if _is_secret_name(name) and name not in {"PWD", "OLDPWD"}:
@@ -158,7 +176,10 @@ def _find_passwords(line: str) -> Iterator[str]:
 
 
 def _find_named_secrets(line: str) -> Iterator[str]:
-    """Yield the values of names that suggest a secret, in a query, a connection string, options or a header."""
+    """Yield the values in a line whose names suggest a secret.
+
+    The line may be a URL query, a connection string, command-line options or a header.
+    """
     at = 0
     while (found := _ASSIGNMENT.search(line, at)) is not None:
         at = found.end()
@@ -179,7 +200,7 @@ def _find_named_secrets(line: str) -> Iterator[str]:
 
 
 def _find_secrets_in_json(secret: str) -> frozenset[str]:
-    """Return the secrets in a document, such as the key of a service account."""
+    """Return the secrets within a JSON document, such as the key of a service account."""
     fields: list[tuple[str, object]] = []
     if secret.lstrip().startswith(("{", "[")):
         with suppress(ValueError, RecursionError):

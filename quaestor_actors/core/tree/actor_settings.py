@@ -1,4 +1,6 @@
-"""The settings that the root's children get only at their start, and which specifications make a child outdated.
+"""Decides which child actors of the root must be replaced when the configuration changes.
+
+It also derives the settings that these children get only at their start.
 
 The root replaces an outdated child. A child that only one of two specifications has is created or removed instead.
 """
@@ -12,7 +14,10 @@ from quaestor_actors.core.spec import ClusterSpec
 
 
 def list_static_registrations(spec: ClusterSpec) -> tuple[Registration, ...]:
-    """Return the services that run outside of the cluster, and that the registry lists while the cluster runs."""
+    """Return the registrations of the static services, which run outside of the cluster.
+
+    The registry lists them while the cluster runs.
+    """
     return tuple(
         Registration(
             location=Location(service_name=name, host_name=agent.host_name, port=port, use_tls=agent.use_tls),
@@ -35,12 +40,15 @@ def collect_registry_tls(spec: ClusterSpec) -> dict[str, ClientTls]:
 
 
 def is_balancer_outdated(before: ClusterSpec, after: ClusterSpec) -> bool:
-    """Return whether the balancer's frontends must be replaced."""
+    """Return whether a configuration change requires the balancer's frontends to be replaced."""
     return before.balancer is not None and after.balancer not in {None, before.balancer}
 
 
 def is_registry_outdated(before: ClusterSpec, after: ClusterSpec) -> bool:
-    """Return whether the registry must be replaced. One without a store takes new static services while it runs."""
+    """Return whether a configuration change requires the registry actor to be replaced.
+
+    A registry without a store accepts new static services while it runs.
+    """
     if before.stores != after.stores:
         return True
     return bool(after.stores) and (
@@ -61,7 +69,7 @@ def is_api_outdated(before: ClusterSpec, after: ClusterSpec) -> bool:
 
 
 def is_notifier_outdated(before: ClusterSpec, after: ClusterSpec, *, has_new_certificates: bool) -> bool:
-    """Return whether the notifier must be replaced."""
+    """Return whether a change of configuration or certificates requires a new notifier actor."""
     return bool(before.notify and after.notify) and (before.notify != after.notify or has_new_certificates)
 
 

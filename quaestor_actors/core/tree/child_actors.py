@@ -27,10 +27,13 @@ from quaestor_actors.core.tree import hang_detection
 from quaestor_actors.core.tree.hang_detection import MissedDeadline, ProcessActivity
 
 READY_DEADLINE_S = 10.0
-"""The seconds in which an actor must report Ready. If it has not, and hangs, it is killed and replaced."""
+"""The seconds in which a new actor must report `Ready`.
+
+If it has not, and hangs, it is killed and replaced.
+"""
 
 START_SLOT_S = 5.0
-"""The seconds after which an actor that has not answered no longer delays the creation of others."""
+"""The seconds after which a starting actor that has not answered stops delaying the start of others."""
 
 EXIT_DEADLINE_S = 1.0
 """The seconds after which an actor that reported its crash or its stop, but still exists, is killed."""
@@ -39,28 +42,34 @@ PING_INTERVAL_S = 5.0
 """The seconds between two pings of an actor on which others depend."""
 
 ANSWER_DEADLINE_S = 5.0
-"""The seconds in which an actor must answer a ping. If it has not, and hangs, it is killed and replaced."""
+"""The seconds in which an actor must answer a ping.
+
+If it has not, and hangs, it is killed and replaced.
+"""
 
 MOVED_REASON = "moved to another process"
 
 CARRIER_ENDED_REASON = "the process that carried it ended; restarted"
-"""The reason of an actor that was created again only because its carrier has ended."""
+"""The reason shown for an actor that was restarted only because the process that hosted it has ended."""
 
 
 FINAL_ACTOR_STATES = frozenset({ActorState.STOPPED, ActorState.DONE, ActorState.FAILED})
 """States that an actor does not leave by itself."""
 
 STATES_WITHOUT_PROCESS = frozenset({ActorState.PENDING, ActorState.BACKING_OFF}) | FINAL_ACTOR_STATES
-"""The states without a process. A message about an actor in one of them is late: its end is known."""
+"""The states in which an actor has no process.
+
+A message about an actor in such a state is late, because the actor's end is already known.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RestartRule:
-    """How the supervisor restarts an actor whose end does not concern the other actors."""
+    """The restart type and restart limit of an actor whose end does not affect its siblings."""
 
     restart: RestartType = RestartType.PERMANENT
     intensity: Intensity | None = None
-    """The restart limit, above which the actor is given up; None: there is no limit."""
+    """The restart limit, above which the actor is given up, or None if there is no limit."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,16 +78,25 @@ class ChildSpec:
 
     name: str
     stop_rank: int
-    """The actor's place in the stop order. A rank is asked to stop when all lower ranks have stopped."""
+    """The actor's place in the stop order.
+
+    The actors of one rank are asked to stop when all lower ranks have stopped.
+    """
     stop_deadline_s: float
     max_stop_attempts: int = 1
-    """The most incarnations that are asked to stop in a row, if each ends before its processes have stopped."""
+    """The maximum number of attempts to have the actor stop its processes, each by a new incarnation.
+
+    Another attempt follows if an incarnation ends before its processes have stopped.
+    """
     member_count: int = 0
     """The number of processes that the actor supervises. More of them may take longer to start and stop."""
     restart_rule: RestartRule | None = None
-    """The actor's own restart rule; None: it is always restarted, which counts in the supervisor's intensity."""
+    """The actor's own restart rule, or None if it is always restarted.
+
+    Without a rule, each restart counts in the supervisor's intensity.
+    """
     carrier: str = ""
-    """The actor in whose process this one runs; empty: it has a process of its own."""
+    """The name of the actor in whose process this actor runs, or empty if it has a process of its own."""
     needs_pings: bool = False
     """Whether the supervisor pings the actor regularly, because nothing else would show that it hangs."""
 
@@ -90,28 +108,31 @@ class ChildActor:
     spec: ChildSpec
     state: ActorState = ActorState.PENDING
     creation_reason: str = ""
-    """The reason why the actor is to be created. Set only while a pending actor waits for a start slot."""
+    """The reason why the actor is to be created, set only while the actor waits for its turn to start."""
     incarnation: int = 0
     carrier: str = ""
-    """The actor in whose process this incarnation runs. After a change of the specification, the next one may move."""
+    """The name of the actor in whose process the current incarnation runs.
+
+    After a change of the specification, the next incarnation may run elsewhere.
+    """
     pid: int | None = None
     since: float = 0.0
     created_at: float | None = None
-    """The time at which the actor was created; None once it has given its first answer."""
+    """The time at which the actor was created, or None once it has sent its first answer."""
     missed_deadline: MissedDeadline | None = None
-    """The observations of the actor's process since its deadline passed."""
+    """The observations of the actor's process since it missed its deadline, which tell whether it hangs."""
     reason: str = "not started yet"
     deadline: float | None = None
     consecutive_failures: int = 0
-    """The number of times that the actor has ended in a row, without a stable time in between."""
+    """The number of times that the actor has ended in a row, without running stably in between."""
     unconfirmed_stops: int = 0
     """The number of incarnations that were asked to stop and have not reported Stopped."""
     is_removed: bool = False
     """Whether the actor is no longer configured, and so is not restarted after its end."""
     is_being_replaced: bool = False
-    """Whether the actor was asked to end, and its next incarnation follows at once."""
+    """Whether the actor was asked to end so that a new incarnation replaces it at once."""
     has_finished: bool = False
-    """Whether the actor has reported, without a request to stop, that its work is done. Its end follows."""
+    """Whether the actor has reported by itself that its work is done, and is about to exit."""
     restart_times: tuple[float, ...] = ()
     """The times of the actor's recent restarts, if it has an intensity of its own."""
     owes_answer: bool = False
@@ -124,7 +145,7 @@ class ChildActor:
 
     @property
     def has_lost_process(self) -> bool:
-        """Whether the actor was created again, or waits for that, only because its carrier has ended."""
+        """Whether the actor's restart, done or pending, is only due to the end of the process that hosted it."""
         return CARRIER_ENDED_REASON in {self.reason, self.creation_reason}
 
 
@@ -136,7 +157,10 @@ class SupervisorState:
     intensity: Intensity = field(default_factory=lambda: Intensity(limit=10, period_s=10.0))
     backoff: Backoff = field(default_factory=lambda: Backoff(initial_s=0.2, cap_s=5.0))
     start_slots: int = 8
-    """The most processes that may start at once. The next is created when one of their actors has answered."""
+    """The maximum number of actor processes that may be starting at once.
+
+    The next process is created when one of their actors has answered.
+    """
     restart_times: tuple[float, ...] = ()
     is_stopping: bool = False
     is_stop_forced: bool = False
@@ -145,7 +169,7 @@ class SupervisorState:
 
 @dataclass(frozen=True, slots=True)
 class StartChildren:
-    """Create every actor."""
+    """A request to the supervisor to create all its child actors."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -159,7 +183,7 @@ class ChildReady:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChildCrashed:
-    """An actor reports the exception that ends it. Its end follows."""
+    """An actor reports an exception, and is about to exit because of it."""
 
     name: str
     incarnation: int
@@ -168,7 +192,10 @@ class ChildCrashed:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChildStopped:
-    """An actor reports that it has stopped in order, on request or because its work is done. Its end follows."""
+    """An actor reports that it has stopped cleanly, and is about to exit.
+
+    It has stopped on request or because its work is done.
+    """
 
     name: str
     incarnation: int
@@ -191,7 +218,10 @@ class PingRequested:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChildEnded:
-    """An actor has ended, with its process if it had one of its own. The event may come more than once."""
+    """An actor has ended, together with its process if it had its own.
+
+    The event may come more than once.
+    """
 
     name: str
     incarnation: int
@@ -199,11 +229,14 @@ class ChildEnded:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StopChildren:
-    """Stop every actor, in order. With `force` their members get no time to end by themselves."""
+    """A request to the supervisor to stop all its child actors in their stop order.
+
+    With `force`, their members get no time to end by themselves.
+    """
 
     force: bool = False
     actors_with_leftovers: frozenset[str] = frozenset()
-    """The actors whose predecessors, under an earlier supervisor, may have left processes.
+    """The actors whose earlier incarnations, under a previous supervisor, may have left orphan processes.
 
     They stop these processes, and are created for it if necessary.
     """
@@ -211,14 +244,17 @@ class StopChildren:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChildrenReconfigured:
-    """The supervisor has these actors from now on. It creates new ones, and stops and removes all others."""
+    """The supervisor's list of child actors has changed to `specs`.
+
+    It creates the new actors, and stops and removes those that are no longer listed.
+    """
 
     specs: tuple[ChildSpec, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReplaceChild:
-    """Stop an actor in order, and create its next incarnation with a new first message."""
+    """Stop an actor cleanly, and start a new incarnation of it with up-to-date initial settings."""
 
     name: str
     reason: str
@@ -229,7 +265,10 @@ class ActorDeadlinePassed:
     """The deadline of some actor may have passed."""
 
     activities: Mapping[str, ProcessActivity] = field(default_factory=lambda: MappingProxyType({}))
-    """The activity of the overdue actors' processes. An overdue actor that is missing here is killed."""
+    """The activity of each overdue actor's process, by actor name.
+
+    An overdue actor that is missing here is killed.
+    """
     supervisor_awake_s: float = 0.0
     """The seconds for which the supervisor's own process has run or waited for a CPU since its start."""
 
@@ -251,7 +290,7 @@ Event = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CreateChild:
-    """Create this incarnation of an actor, and send it its first message."""
+    """Create an incarnation of an actor, and send it its initial message."""
 
     name: str
     incarnation: int
@@ -259,24 +298,27 @@ class CreateChild:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StopChild:
-    """Ask an actor to stop its processes and to report."""
+    """Ask an actor to stop its processes, and to report when they have stopped."""
 
     name: str
     force: bool = False
     is_removed: bool = False
-    """Whether the actor will not be started again; it then also ends processes that would outlive the cluster."""
+    """Whether the actor will not be started again.
+
+    It then also ends processes that would outlive the cluster.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PingChild:
-    """Ask an actor whether it works."""
+    """Ping an actor to check that it still responds."""
 
     name: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KillChild:
-    """End the actor now, without its help. The actors below it end with it."""
+    """Kill an actor at once, together with the actors below it."""
 
     name: str
     incarnation: int
@@ -284,7 +326,10 @@ class KillChild:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AbandonChild:
-    """Treat a killed actor as ended. It never runs again, but stays while it waits for a file system."""
+    """Treat a killed actor as ended although its process still exists.
+
+    The process never runs again, but stays while it waits for a file system.
+    """
 
     name: str
     incarnation: int
@@ -292,7 +337,10 @@ class AbandonChild:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GiveUp:
-    """End the supervisor, which cannot keep its actors running. Its own supervisor or the launcher decides."""
+    """End the supervisor, because it cannot keep its actors running.
+
+    Its own supervisor or the launcher decides what follows.
+    """
 
     reason: str
 
@@ -326,7 +374,7 @@ def create_supervisor_state(
 
 
 def decide(state: SupervisorState, event: Event, now: float) -> SupervisorStep:
-    """Return the state after the event, and the effects in their order."""
+    """Apply one event to the supervisor, and return the new state and the effects to perform, in order."""
     state, effects = _handle_event(state, event, now)
     state, created = _create_waiting_children(state, now)
     return state, (*effects, *created)
@@ -364,7 +412,7 @@ def _handle_event(state: SupervisorState, event: Event, now: float) -> Superviso
 
 
 def compute_next_deadline(state: SupervisorState) -> float | None:
-    """Return when `ActorDeadlinePassed` is due; None if no actor has a deadline."""
+    """Return the time at which `ActorDeadlinePassed` is due, or None if no actor has a deadline."""
     times = [child.deadline for child in state.children.values() if child.deadline is not None]
     if any(not child.spec.carrier for child in _list_awaiting_creation(state)):
         # A slot is free as soon as fewer than `start_slots` actors are starting, so the newest of them count.
@@ -373,13 +421,19 @@ def compute_next_deadline(state: SupervisorState) -> float | None:
 
 
 def list_overdue_children(state: SupervisorState, now: float) -> list[str]:
-    """Return the actors that will be killed, or abandoned, unless their processes are working."""
+    """Return the actors that have missed a deadline, and whose processes must be checked for activity.
+
+    They will be killed, or abandoned, unless their processes are working.
+    """
     late = (child for child in state.children.values() if _is_overdue(child, now))
     return [child.spec.name for child in late if _may_be_slow(child) or child.is_killed]
 
 
 def _may_be_slow(child: ChildActor) -> bool:
-    """Return whether an actor gets more time while its process works. An actor that is to end anyway does not."""
+    """Return whether an actor's deadline is extended as long as its process is working.
+
+    That does not apply to an actor that is to end anyway.
+    """
     is_starting = child.state is ActorState.STARTING and not child.is_being_replaced and not child.has_finished
     return is_starting or child.owes_answer or child.state is ActorState.STOPPING
 
@@ -395,7 +449,7 @@ def _with_children(state: SupervisorState, *changed: ChildActor) -> SupervisorSt
 
 
 def _list_start_slot_expiries(state: SupervisorState) -> list[float]:
-    """Return, for each actor that has not answered yet, the time until which it occupies a start slot."""
+    """Return the time until which each starting actor counts against the limit of concurrent starts."""
     live_children = (
         child for child in state.children.values() if child.state not in STATES_WITHOUT_PROCESS and not child.carrier
     )
@@ -419,7 +473,7 @@ def _list_awaiting_creation(state: SupervisorState) -> list[ChildActor]:
 
 
 def _create_waiting_children(state: SupervisorState, now: float) -> SupervisorStep:
-    """Create waiting actors, as far as there are free start slots, or carriers for them."""
+    """Create as many waiting actors as the limit of concurrent starts and their carriers allow."""
     waiting = _list_awaiting_creation(state)
     if not waiting:
         return state, ()
@@ -439,7 +493,7 @@ def _create_waiting_children(state: SupervisorState, now: float) -> SupervisorSt
 
 
 def _can_be_created(state: SupervisorState, child: ChildActor) -> bool:
-    """Return whether an actor can be created now: it gets a process of its own, or its carrier has one."""
+    """Return whether an actor can be created now, because it needs no carrier or its carrier is running."""
     if not child.spec.carrier:
         return True
     carrier = state.children.get(child.spec.carrier)
@@ -447,13 +501,13 @@ def _can_be_created(state: SupervisorState, child: ChildActor) -> bool:
 
 
 def _is_carrier_answer_pending(state: SupervisorState, child: ChildActor) -> bool:
-    """Return whether the carrier of an actor has yet to answer."""
+    """Return whether the actor that hosts this one is still starting, or has an unanswered ping."""
     carrier = state.children.get(child.spec.carrier)
     return carrier is not None and (carrier.owes_answer or carrier.state is ActorState.STARTING)
 
 
 def _carries_live_actors(state: SupervisorState, name: str) -> bool:
-    """Return whether other actors still need the process of this one."""
+    """Return whether other actors still need the process of the named actor."""
     carried = (child for child in state.children.values() if name in {child.carrier, child.spec.carrier})
     return any(child.state not in FINAL_ACTOR_STATES for child in carried)
 
@@ -592,7 +646,10 @@ def _on_child_ended(state: SupervisorState, event: ChildEnded, now: float) -> Su
 def _decide_after_child_end(
     state: SupervisorState, child: ChildActor, now: float, *, has_lost_process: bool = False
 ) -> SupervisorStep:
-    """Decide on an actor that has ended. If it has only lost its process, that is no failure of its own."""
+    """Decide whether an actor that has ended is restarted, replaced or removed.
+
+    If only its carrier's process has ended, that is no failure of its own.
+    """
     child = replace(child, owes_answer=False)
     is_stopping = child.state is ActorState.STOPPING
     was_asked = child.is_removed or (state.is_stopping and is_stopping and not child.is_being_replaced)
@@ -720,7 +777,10 @@ def _mark_stopping(child: ChildActor, reason: str, now: float) -> ChildActor:
 
 
 def _stop_leftovers(state: SupervisorState, child: ChildActor, now: float) -> SupervisorStep:
-    """Create an incarnation that stops the last one's processes, lest they outlive the cluster by accident."""
+    """Start a new incarnation of an actor only to stop the processes that the previous one left.
+
+    Otherwise they would outlive the cluster by accident.
+    """
     state, created = _create_children(state, [child], _format_cleanup_reason(child), now)
     if not created:
         # It waits for its carrier, and is then asked at once.
@@ -792,7 +852,7 @@ def _replace_child(state: SupervisorState, event: ReplaceChild, now: float) -> S
 
 
 def _is_stuck_after_kill(child: ChildActor, activity: ProcessActivity | None) -> bool:
-    """Return whether the process of a killed actor is still there, and does not even wait for a CPU."""
+    """Return whether a killed actor's process still exists, and is not merely waiting for a CPU."""
     if not child.is_killed or child.carrier or child.state in STATES_WITHOUT_PROCESS or activity is None:
         return False
     return activity.is_blocked or not activity.is_waiting_for_cpu_or_disk

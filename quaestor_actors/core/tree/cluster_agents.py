@@ -29,7 +29,7 @@ class AgentReport:
     phase: AgentPhase = AgentPhase.WAITING
     reason: str = ""
     met_conditions: frozenset[Condition] = frozenset()
-    """The conditions that all members of the agent meet."""
+    """The dependency conditions, such as `serving`, that all members of the agent meet."""
     to_replace: tuple[str, ...] = ()
     """Members that a rolling restart or a changed configuration has still to replace."""
     aborted: str = ""
@@ -37,26 +37,29 @@ class AgentReport:
     rolling_restarts: int = 0
     """The number of rolling restarts so far."""
     change: int = 0
-    """The number of the last change of the specification; 0: there was none with a trial."""
+    """The number of the last change of the specification, or 0 if there was none with a trial."""
     change_stopped: str = ""
-    """The reason why the last change has stopped; empty: it has not."""
+    """The reason why the last configuration change was stopped, or empty if it was not."""
     finished: TrialStage = TrialStage.WAIT
-    """The last stage of the last change that the agent has finished."""
+    """The latest trial stage that the agent has finished for the last configuration change."""
     most: int | None = None
-    """The number of canaries with which the agent has finished that stage; None: with all members."""
+    """The number of canary members with which the agent finished its trial stage, or None for all members."""
     is_one_off: bool = False
     has_processes: bool | None = None
-    """Whether any member has a process, or gets the next one by itself; None: not known yet."""
+    """Whether any member has a process or will get one automatically, or None if that is not known yet."""
     halted_member: str = ""
-    """A member that runs again only if a person intervenes, with the reason; empty: there is none."""
+    """The name and reason of a member that needs an operator to run again, or empty if there is none."""
     missing_prerequisite: str = ""
     """The prerequisite that is missing on the machine, so that members cannot start."""
     affected: int = 0
-    """The number of members that the change affects while it is on trial."""
+    """The number of members that the configuration change on trial affects."""
     changed: int = 0
-    """The number of affected members that already run with the change."""
+    """The number of affected members that already run with the changed configuration."""
     settles_at: float | None = None
-    """The time at which the first member will have proven the change; None: it has, or does not serve yet."""
+    """The time at which the first changed member will have served for the settle time.
+
+    It is None if the member has already done so, or does not serve yet.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,14 +71,17 @@ class TrackedAgent:
     is_significant: bool = False
     report: AgentReport = field(default_factory=AgentReport)
     may_start: bool = False
-    """Whether the agent's members may start: all its dependencies have been met once."""
+    """Whether the agent's members may start, because all its dependencies have been met once."""
     noun: str = "agent"
-    """`agent` or `actor`, for messages."""
+    """The word that messages use for this entry: `agent` or `actor`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterAgents:
-    """All agents by type, in the order of the specification, then the user actors by name."""
+    """The root's view of all agents and user actors, with the cluster's restart policy.
+
+    The agents come first, by type and in the order of the specification, then the user actors by name.
+    """
 
     agents: Mapping[str, TrackedAgent] = field(default_factory=lambda: MappingProxyType({}))
     strategy: Strategy = Strategy.ONE_FOR_ONE
@@ -120,11 +126,11 @@ class RestartAgent:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StopWholeCluster:
-    """Stop the whole cluster, in order."""
+    """Stop the whole cluster in an orderly way."""
 
     reason: str
     is_failure: bool
-    """Whether the exit code reports a failure."""
+    """Whether the cluster stops because of a failure, which its exit code then reports."""
 
 
 Effect = AllowAgentStart | RestartAgent | StopWholeCluster
@@ -132,7 +138,7 @@ ClusterAgentsStep = tuple[ClusterAgents, tuple[Effect, ...]]
 
 
 def create_cluster_agents(spec: ClusterSpec) -> ClusterAgents:
-    """Return the agents of a cluster before their first reports."""
+    """Return the initial state of a cluster's agents, before any of them has reported."""
     return _apply_spec(ClusterAgents(), spec)
 
 
@@ -213,7 +219,7 @@ def _build_report_without_conditions(group: AgentState, *, is_one_off: bool) -> 
 
 
 def decide(cluster: ClusterAgents, event: Event, now: float) -> ClusterAgentsStep:
-    """Return the agents after the event, and the effects in their order."""
+    """Apply one event to the state of all agents, and return the new state and the effects, in order."""
     match event:
         case ClusterReconfigured():
             return _allow_unblocked_agents(_apply_spec(cluster, event.spec))
@@ -302,7 +308,7 @@ def _allow_unblocked_agents(cluster: ClusterAgents) -> ClusterAgentsStep:
 
 
 def list_unmet_dependencies(cluster: ClusterAgents, name: str) -> list[str]:
-    """Return the dependencies that an agent still waits for, for people: `KeyValueStore (serving)`."""
+    """Return the dependencies that an agent still waits for, as texts such as `KeyValueStore (serving)`."""
     waits = []
     for other, condition in cluster.agents[name].depends_on:
         agent = cluster.agents.get(other)
@@ -312,7 +318,7 @@ def list_unmet_dependencies(cluster: ClusterAgents, name: str) -> list[str]:
 
 
 def compute_stop_ranks(agents: Iterable[AgentSpec]) -> dict[str, int]:
-    """Return the rank in which each agent stops: an agent stops before the agents that it depends on."""
+    """Return each agent's place in the stop order, so that it stops before the agents that it depends on."""
     depends_on = {agent.agent_type: [name for name, _ in agent.depends_on] for agent in agents}
     depths: dict[str, int] = {}
     for name in TopologicalSorter(depends_on).static_order():

@@ -1,4 +1,4 @@
-"""Decides whether an actor that missed its deadline hangs, or is only slow from a busy machine or much work.
+"""Decides whether an actor that missed its deadline hangs, or is only slow because of high load.
 
 A process that hangs sleeps: it neither uses a CPU nor waits for one. But an actor that has answered sleeps, too,
 while its supervisor still has other messages to read. So it hangs only if it sleeps for some seconds, and they count
@@ -13,25 +13,28 @@ from dataclasses import dataclass
 CHECK_INTERVAL_S = 1.0
 """The seconds between two checks of an actor that has missed its deadline."""
 MAX_SLEEP_S = 3.0
-"""The seconds of sleep after its deadline at which an actor counts as hung."""
+"""The seconds that an overdue actor's process may sleep before the actor counts as hung."""
 MAX_DISK_WAIT_S = 10.0
-"""The seconds of waiting for a disk, without running in between, at which an actor counts as hung."""
+"""The seconds that an overdue actor may wait for a disk without a break before it counts as hung."""
 MAX_CHECK_DELAY_S = 0.5
-"""The delay of a check from which the supervisor counts as held up: it has not read its actors' messages."""
+"""The seconds by which a hang check may be late before the supervisor itself counts as overloaded.
+
+An overloaded supervisor has not read its actors' messages.
+"""
 BUSY_SUPERVISOR_SHARE = 0.8
-"""The share of time spent running or waiting for a CPU from which the supervisor counts as held up."""
+"""The fraction of time spent running or waiting for a CPU at which a supervisor counts as overloaded."""
 HELD_UP_SHARE = 0.1
-"""The part of a sleep that counts while the supervisor is held up."""
+"""The fraction of an actor's sleep that counts towards a hang while the supervisor is overloaded."""
 MIN_AWAKE_SHARE = 0.05
-"""The least share of the time in which a working process uses a CPU, or waits for one."""
+"""The minimum fraction of time that a process must run or wait for a CPU to count as working."""
 CPU_ALLOWANCE_S = 30.0
-"""The CPU time that an actor may use after its deadline."""
+"""The CPU seconds that an actor may use after its deadline before it counts as hung."""
 CPU_ALLOWANCE_PER_MEMBER_S = 0.1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProcessActivity:
-    """What a process does at this moment."""
+    """A sample of a process's CPU use and scheduling state."""
 
     cpu_s: float
     """The CPU time that the process has used since its start."""
@@ -50,10 +53,10 @@ class ProcessActivity:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MissedDeadline:
-    """The observations of an actor since it missed its deadline."""
+    """The observations of an actor's process since it missed its deadline, which tell whether it hangs."""
 
     initial_cpu_s: float
-    """The actor's CPU time at the first check."""
+    """The CPU seconds that the actor's process had used at the first check after its deadline."""
     awake_s: float
     supervisor_awake_s: float
     checked_at: float
@@ -72,7 +75,9 @@ def extend_deadline_unless_hung(
     now: float,
     supervisor_awake_s: float = 0.0,
 ) -> MissedDeadline | None:
-    """Return the updated observations, with the time of the next check, or None if the actor hangs.
+    """Check an overdue actor, and return the updated observations, or None if the actor hangs.
+
+    The observations include the time of the next check.
 
     Args:
         before: the result of the last check.

@@ -1,4 +1,6 @@
-"""When a cluster counts as started, and the status that the service manager, such as systemd, gets from the launcher.
+"""Decides when a cluster counts as started, and which status the launcher reports to systemd.
+
+The same holds for other service managers.
 
 The cluster has started when the balancer and every member that should serve do serve. A member that never serves must
 not delay the start for ever, or the service manager would kill the launcher. So after the longest start-up deadline the
@@ -20,27 +22,33 @@ from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Condition, Shutdow
 from quaestor_actors.core.states import MemberState
 
 TREE_START_S = 5.0
-"""How long the tree itself may take before its members begin to start."""
+"""The seconds that the supervision tree may take to start, before its members begin to start."""
 
 START_DELAY_PER_MEMBER_S = 0.2
-"""How much later the last member may begin to start, for each member. Many of them wait for a CPU."""
+"""The extra start-up seconds that are allowed for each member, because many of them wait for a CPU."""
 
 STOP_TIME_PER_AGENT_S = 0.1
 STOP_TIME_PER_MEMBER_S = 0.02
-"""How long the tree itself may take to stop, for each member."""
+"""The extra seconds per member that the supervision tree may take to stop."""
 
 STATUS_PERIOD_S = 1.0
-"""The shortest time between two status messages: the service manager sends each of them to all of its clients."""
+"""The minimum seconds between two status messages to the service manager.
+
+The service manager sends each of them to all of its clients.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReadinessState:
-    """The state of the cluster, and the last messages to the manager. Times are of the caller's monotonic clock."""
+    """The cluster's start-up progress, and what the launcher last told the service manager.
+
+    Times are of the caller's monotonic clock.
+    """
 
     member_states: Mapping[str, MemberState] = field(default_factory=lambda: MappingProxyType({}))
     """The state of every configured member."""
     completed_members: frozenset[str] = frozenset()
-    """The members that have done their work."""
+    """The names of the members that have finished their work."""
     agents: tuple[AgentSpec, ...] = ()
     waiting_agents: frozenset[str] = frozenset()
     """The agents that wait for their dependencies."""
@@ -48,18 +56,18 @@ class ReadinessState:
     is_balancer_awaited: bool = False
     """Whether the cluster's own balancer does not listen yet."""
     no_tree_status: str = "starting the tree"
-    """The status while there is no tree; empty: there is one."""
+    """The status text to report while the supervision tree is not running, or empty while it runs."""
     deadline: float = 0.0
-    """When a cluster with a tree counts as started, whatever the states of its members."""
+    """The time at which a cluster whose tree runs counts as started, whatever its members' states."""
     has_announced_ready: bool = False
     sent_status: str = ""
-    """The last status that was sent."""
+    """The last status text that was sent to the service manager."""
     sent_at: float = 0.0
     watchdog_interval_s: float | None = None
     next_ping_at: float = 0.0
-    """When to ask the root for its next answer."""
+    """The time at which the launcher next pings the root actor."""
     awaits_answer: bool = False
-    """Whether the root was asked, so that its next message feeds the watchdog."""
+    """Whether the root was pinged, so that its next message feeds the service manager's watchdog."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,7 +76,7 @@ class MemberStatesChanged:
 
     states: Mapping[str, MemberState]
     completed_members: frozenset[str] = frozenset()
-    """The members among `states` that have done their work."""
+    """The members among `states` that have finished their work."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -85,7 +93,7 @@ class BalancerListens:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TreeLost:
-    """The actor system or the root has ended, and will be replaced. Members keep running."""
+    """The actor system or the root actor has ended, and will be replaced while the members keep running."""
 
     what: str
     how: str = "ended unexpectedly"
@@ -93,7 +101,7 @@ class TreeLost:
 
 @dataclass(frozen=True, slots=True)
 class RootAnswered:
-    """The root has sent any message."""
+    """The root actor has sent a message of any kind, which shows that it is alive."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -105,7 +113,10 @@ class ReloadCompleted:
 
 @dataclass(frozen=True, slots=True)
 class TimePassed:
-    """The time `find_next_deadline` may have come. An early event does no harm."""
+    """A timer event for the time that `find_next_deadline` returned.
+
+    An early event does no harm.
+    """
 
 
 Event = MemberStatesChanged | AgentsChanged | BalancerListens | TreeLost | RootAnswered | ReloadCompleted | TimePassed
@@ -127,7 +138,7 @@ class NotifyStatus:
 
 @dataclass(frozen=True, slots=True)
 class PingRoot:
-    """Ask the root for an answer; RootAnswered follows."""
+    """Ping the root actor, whose answer arrives as `RootAnswered`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,7 +151,7 @@ ReadinessTransition = tuple[ReadinessState, tuple[Effect, ...]]
 
 
 def create_readiness(spec: ClusterSpec, *, now: float, watchdog_interval_s: float | None) -> ReadinessState:
-    """Return the state at the start of the launcher."""
+    """Return the initial readiness state, for the start of the launcher."""
     return ReadinessState(
         member_states=_build_member_states(spec, {}),
         agents=spec.agents,
@@ -155,7 +166,7 @@ def create_readiness(spec: ClusterSpec, *, now: float, watchdog_interval_s: floa
 
 
 def decide_readiness(state: ReadinessState, event: Event, now: float) -> ReadinessTransition:
-    """Return the state after the event, and the effects in their order."""
+    """Apply one event to the readiness state, and return the new state and the effects, in order."""
     effects: tuple[Effect, ...] = ()
     match event:
         case MemberStatesChanged():
@@ -190,7 +201,7 @@ def decide_readiness(state: ReadinessState, event: Event, now: float) -> Readine
 
 
 def find_next_deadline(state: ReadinessState) -> float | None:
-    """Return when `TimePassed` is due; None: not before another event."""
+    """Return the time at which `TimePassed` is due, or None if no timer is needed."""
     times = [] if state.has_announced_ready or state.no_tree_status else [state.deadline]
     if state.watchdog_interval_s is not None:
         times.append(state.next_ping_at)
@@ -200,7 +211,7 @@ def find_next_deadline(state: ReadinessState) -> float | None:
 
 
 def format_status(state: ReadinessState) -> str:
-    """Return the status in a line."""
+    """Return the cluster's status as one line for the service manager."""
     if state.no_tree_status:
         return state.no_tree_status
     if not state.member_states:
@@ -220,7 +231,10 @@ def format_status(state: ReadinessState) -> str:
 
 
 def _find_blocked_members(state: ReadinessState) -> dict[str, str]:
-    """Return the members that cannot start without an operator, each with the agent that has ended for good."""
+    """Return the members that cannot start without an operator, each with the dependency that blocks it.
+
+    Such a dependency is an agent that has ended for good.
+    """
     waiting = [agent for agent in state.agents if agent.agent_type in state.waiting_agents]
     by_type = {agent.agent_type: agent for agent in state.agents} if waiting else {}
     causes: dict[str, str] = {}
@@ -240,7 +254,7 @@ def _find_blocked_members(state: ReadinessState) -> dict[str, str]:
 
 
 def _has_missed_condition(state: ReadinessState, agent: AgentSpec, condition: Condition) -> bool:
-    """Return whether a member of an agent has ended for good without meeting a condition."""
+    """Return whether a member of an agent has ended for good without meeting a dependency condition."""
     return any(
         state.member_states.get(name) in TERMINAL_STATES
         and (condition is Condition.SERVING or name not in state.completed_members)
@@ -316,7 +330,7 @@ def _ping_root_if_due(state: ReadinessState, now: float) -> ReadinessTransition:
 
 
 def _notify_manager(state: ReadinessState, now: float) -> ReadinessTransition:
-    """Announce the start once, and send the status when it has changed."""
+    """Tell the service manager once that the cluster has started, and later of each change of status."""
     blocked = _find_blocked_members(state)
     settled = all(
         found in HEALTHY_STATES | TERMINAL_STATES or name in blocked for name, found in state.member_states.items()

@@ -1,11 +1,11 @@
-"""Decides whether the root actor still works. The launcher replaces a hung root, and keeps a busy one.
+"""Decides whether the root actor hangs and must be replaced by the launcher, or is only busy.
 
 The launcher asks the root now and then, and any message of the root counts as an answer. Time in which the root worked,
 or waited for a CPU, counts only in part: on an overloaded machine a new tree would be even slower. The more
 agents there are, the smaller is that part. If the launcher itself was suspended, that time counts as at most two
 checks.
 
-The same holds for the administrator of the actor system. It is asked less often, as each question costs some time.
+The same holds for the administrator of the actor system. It is asked less often, as each ping costs some time.
 """
 
 from __future__ import annotations
@@ -15,19 +15,25 @@ from dataclasses import dataclass, replace
 CHECK_INTERVAL_S = 3.0
 ROOT_TIMEOUT_S = 15.0
 BUSY_SHARE = 0.1
-"""The part of a busy time that counts as silence; with `MANY_AGENTS` it is half of that."""
+"""The fraction of the root's busy time that counts towards its ping timeout.
+
+With `MANY_AGENTS` agents, the fraction is half of this.
+"""
 MANY_AGENTS = 100
 ADMIN_TIMEOUT_S = 9.0
 ADMIN_PING_INTERVAL_S = 10.0
-"""The seconds after an answer for which the administrator is not pinged again."""
+"""The seconds that the launcher waits before it pings the actor system's administrator again."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RootLiveness:
-    """The state of the checks of one root. Times are of the caller's monotonic clock."""
+    """The state of the launcher's liveness checks of the root actor.
+
+    Times are of the caller's monotonic clock.
+    """
 
     busy_share: float
-    """The part of a busy time that counts as silence."""
+    """The fraction of the root's busy time that counts towards its ping timeout."""
     checked_at: float
     timeout_s: float = ROOT_TIMEOUT_S
     ping_interval_s: float = 0.0
@@ -36,18 +42,18 @@ class RootLiveness:
     is_answer_pending: bool = True
     """Whether the root has yet to answer the last ping."""
     silent_s: float = 0.0
-    """The seconds for which the answer has been pending; busy time counts in part."""
+    """The seconds for which the ping has been unanswered, with the root's busy time counted only in part."""
     has_timed_out: bool = False
-    """Whether the answer has been pending for too long, so that the launcher replaces the root."""
+    """Whether the ping has been unanswered for too long, so that the launcher replaces the root."""
 
 
 def create_root_liveness(agents: int, now: float) -> RootLiveness:
-    """Return the state for a root that has just been created, and owes its first message."""
+    """Return the liveness state for a newly created root actor, whose first message is still awaited."""
     return RootLiveness(busy_share=BUSY_SHARE / (1 + agents / MANY_AGENTS), checked_at=now)
 
 
 def create_admin_liveness(now: float) -> RootLiveness:
-    """Return the state for an administrator that has just worked."""
+    """Return the liveness state for the actor system's administrator, which is known to work just now."""
     state = RootLiveness(
         busy_share=BUSY_SHARE, checked_at=now, timeout_s=ADMIN_TIMEOUT_S, ping_interval_s=ADMIN_PING_INTERVAL_S
     )
@@ -55,17 +61,19 @@ def create_admin_liveness(now: float) -> RootLiveness:
 
 
 def compute_next_check_time(liveness: RootLiveness) -> float:
-    """Return when the next check is due."""
+    """Return the time at which the next liveness check of the root is due."""
     return liveness.checked_at + CHECK_INTERVAL_S
 
 
 def record_answer(liveness: RootLiveness) -> RootLiveness:
-    """Return the state after any message of the root."""
+    """Return the liveness state after the root has sent a message of any kind."""
     return replace(liveness, is_answer_pending=False, silent_s=0.0)
 
 
 def check_liveness(liveness: RootLiveness, now: float, *, is_busy: bool) -> RootLiveness:
-    """Return the state after a check. If an answer has become pending only now, the caller pings the root.
+    """Run one liveness check of the root, and return the new state.
+
+    If an answer has become pending only now, the caller pings the root.
 
     Args:
         liveness: the state so far.

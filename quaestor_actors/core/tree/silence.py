@@ -1,4 +1,4 @@
-"""Which supervisors have not answered lately, so that their last reports may no longer be true.
+"""Finds the supervisors that have not answered lately, and whose last reports may be out of date.
 
 A supervisor reports each change by itself. So its last report holds for as long as it exists and its carrier answers.
 The same holds for the prober, which is its own carrier.
@@ -15,38 +15,62 @@ from quaestor_actors.core.tree.child_actors import FINAL_ACTOR_STATES, ChildActo
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
 
 ANSWER_MAX_AGE_S: Final = 1.0
-"""The seconds for which the carrier's answer is valid. After that, a status request pings it again."""
+"""The seconds for which a ping answer from the actor that hosts the supervisors stays valid.
+
+After that, a status request pings this carrier again.
+"""
 ANSWER_TIMEOUT_S: Final = 0.5
-"""The seconds in which the carrier must answer a ping. Other hosts wait longer for the status."""
+"""The seconds in which the actor that hosts the supervisors must answer a ping.
+
+Other hosts wait longer for the status.
+"""
 BUSY_ANSWER_TIMEOUT_S: Final = 5.0
-"""The seconds in which the carrier must answer while it works, or waits for a CPU."""
+"""The ping timeout for the actor that hosts the supervisors, while it works or waits for a CPU."""
 FIRST_REPORT_TIMEOUT_S: Final = 2.0
-"""The seconds in which the next supervisor must send its first report, after one has ended."""
+"""The seconds in which a restarted supervisor must send its first report.
+
+They count from the end of the previous incarnation.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SupervisorSilence:
-    """The supervisors whose reports may be stale, by name. Times are seconds of the caller's monotonic clock."""
+    """The supervisors whose last reports may be out of date, by name.
+
+    Times are seconds of the caller's monotonic clock.
+    """
 
     ended_supervisors: Mapping[str, float] = field(default_factory=dict)
-    """The supervisors whose reporting incarnation has ended, with the time until which the report was true."""
+    """The supervisors that have ended since their last report, each with the time until which it was true."""
     silent_supervisors: Mapping[str, float] = field(default_factory=dict)
-    """The supervisors whose members are unknown, with the time until which their last report was true."""
+    """The unresponsive supervisors, each with the time until which its last report was true.
+
+    The states of their members are unknown.
+    """
     awaits_answer: bool = False
-    """Whether the carrier was pinged, and its answer is not late yet. A status waits for the answer."""
+    """Whether a ping to the actor that hosts the supervisors is unanswered, but not yet overdue.
+
+    A status request waits for the answer.
+    """
     next_check_at: float | None = None
-    """The next time at which the result may change without an event."""
+    """The next time at which the set of unresponsive supervisors may change without an event."""
     last_ping: tuple[float, float] | None = None
-    """The time at which the carrier got the pending ping, and its `ProcessActivity.awake_s` then."""
+    """The time of the pending ping, and how long the pinged process had been runnable by then.
+
+    The second value is the carrier's `ProcessActivity.awake_s`.
+    """
 
 
 def is_ping_due(carrier: ChildActor, now: float) -> bool:
-    """Return whether the carrier must be asked before a status is sent."""
+    """Return whether the actor that hosts the supervisors must be pinged before a status is sent."""
     return carrier.state is ActorState.RUNNING and now >= carrier.answered_at + ANSWER_MAX_AGE_S
 
 
 def needs_activity(before: SupervisorSilence, carrier: ChildActor, now: float) -> bool:
-    """Return whether `find_silent_supervisors` needs the carrier's activity: after a question, and if it is late."""
+    """Return whether `find_silent_supervisors` needs a sample of the carrier process's CPU activity.
+
+    It needs one after a new ping, and while the answer is late.
+    """
     is_new = before.last_ping is None or before.last_ping[0] != carrier.pinged_at
     return _is_late(carrier, now) or (carrier.owes_answer and is_new)
 
@@ -62,7 +86,7 @@ def find_silent_supervisors(
     activity: ProcessActivity | None,
     now: float,
 ) -> SupervisorSilence:
-    """Return which supervisors are silent now.
+    """Return the supervisors that are unresponsive now, so that their last reports may be out of date.
 
     Args:
         before: the last result.

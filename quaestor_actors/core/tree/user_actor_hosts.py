@@ -1,4 +1,4 @@
-"""Selects the hosts of a user actor: those that its configuration names, or that have its capabilities."""
+"""Selects the hosts that run a user actor, by the names and capabilities in its configuration."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def select_actor_hosts(actor: ActorSpec, hosts: Iterable[HostSpec]) -> tuple[str
 
 
 def runs_on_this_host(actor: ActorSpec, spec: ClusterSpec) -> bool:
-    """Return whether an actor runs on the host of this specification. Without hosts every actor does."""
+    """Return whether a user actor runs on the local host, as every actor does if no hosts are configured."""
     return not spec.hosts or spec.host in select_actor_hosts(actor, spec.hosts)
 
 

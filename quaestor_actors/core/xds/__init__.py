@@ -1,1 +1,1 @@
-"""What an xDS control plane decides: the state of each stream, and the resources that clients get."""
+"""The decision logic of the xDS control plane: the state of each stream, and the resources to send."""

@@ -1,4 +1,4 @@
-"""What a gRPC client needs to find the control plane, and with it the services."""
+"""Builds the xDS bootstrap configuration, with which a gRPC client finds the control plane."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
         config: dict[str, str]
 
     class GrpcBootstrap(TypedDict):
-        """The bootstrap of a gRPC client, as far as quaestor writes it."""
+        """The xDS bootstrap configuration of a gRPC client, with the fields that quaestor writes."""
 
         xds_servers: list[_XdsServer]
         node: _XdsNode
@@ -42,19 +42,28 @@ if TYPE_CHECKING:
 
 
 BOOTSTRAP_VARIABLE: Final = "GRPC_XDS_BOOTSTRAP_CONFIG"
-"""The variable in which gRPC expects the bootstrap."""
+"""The environment variable in which gRPC expects the xDS bootstrap configuration as JSON."""
 BOOTSTRAP_FILE_VARIABLE: Final = "GRPC_XDS_BOOTSTRAP"
-"""The variable that names a file with the bootstrap. It takes precedence."""
+"""The environment variable that names a file with gRPC's xDS bootstrap configuration.
+
+It takes precedence over the variable with the configuration itself.
+"""
 
 _WILDCARD_ADDRESSES = frozenset({"0.0.0.0", "::"})  # noqa: S104 - nothing is bound
 _IPV4 = 4
 _CERTIFICATE_REFRESH_INTERVAL = "600s"
-"""The interval at which clients read their certificates again. Node.js fails without a value."""
+"""The interval at which xDS clients reload their certificates.
+
+Node.js fails without a value.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ControlPlaneTarget:
-    """The control plane as a client sees it. All files are on the client's machine."""
+    """The addresses and TLS settings with which a client connects to the xDS control plane.
+
+    All files are on the client's machine.
+    """
 
     servers: tuple[str, ...]
     """`HOST:PORT` of each balancer, the nearest first. A client uses the first one that it reaches."""
@@ -64,7 +73,10 @@ class ControlPlaneTarget:
     service_tls: ClientTls = field(default_factory=ClientTls)
     cluster: str
     node: str = ""
-    """The client's name in `quaestor xds`; for the members of a host, the suffix of their names: `@a3`."""
+    """The client's xDS node ID, which `quaestor xds` shows.
+
+    For the members of a host, this is only the suffix of their names, such as `@a3`.
+    """
 
 
 def build_control_plane_target(
@@ -75,7 +87,7 @@ def build_control_plane_target(
     system_roots: Callable[[], str | None],
     own: ClientTls | None = None,
 ) -> ControlPlaneTarget:
-    """Return the control plane for clients on this host.
+    """Return the addresses and TLS settings with which clients on this host reach the xDS control plane.
 
     Args:
         spec: the specification of the cluster.
@@ -105,12 +117,12 @@ def list_tls_agents(spec: ClusterSpec) -> Iterable[AgentSpec]:
 
 
 def list_service_ca_files(spec: ClusterSpec) -> list[str | None]:
-    """Return the CA files of the services; None stands for the CAs that the system trusts."""
+    """Return the CA files of the services that use TLS, with None for the CAs that the system trusts."""
     return list(dict.fromkeys(agent.tls.ca_certificate_file for agent in list_tls_agents(spec)))
 
 
 def _list_control_plane_addresses(spec: ClusterSpec, balancer: BalancerSpec, port: int) -> tuple[str, ...]:
-    """Return the addresses of a cluster's control planes, that of this host first."""
+    """Return the addresses of a cluster's xDS control planes, beginning with the one on this host."""
     name = balancer.host_name
     is_everywhere = name in _WILDCARD_ADDRESSES
     own = next((host for host in spec.hosts if host.name == spec.host), None)
@@ -122,7 +134,7 @@ def _list_control_plane_addresses(spec: ClusterSpec, balancer: BalancerSpec, por
 
 
 def join_servers(plane: ControlPlaneTarget) -> str | None:
-    """Return one target with the addresses of all balancers; None: gRPC has no such form for them.
+    """Return one gRPC target that lists the addresses of all balancers, or None if gRPC cannot express it.
 
     A running client of gRPC never leaves an entry of its bootstrap, but it does try all addresses of that entry.
     """
@@ -140,7 +152,9 @@ def join_servers(plane: ControlPlaneTarget) -> str | None:
 
 
 def build_grpc_bootstrap(plane: ControlPlaneTarget, *, joins_servers: bool = False) -> GrpcBootstrap:
-    """Return the bootstrap of a gRPC client: https://github.com/grpc/grpc/blob/master/doc/grpc_xds_bootstrap_format.md.
+    """Return the xDS bootstrap configuration of a gRPC client.
+
+    The format is in https://github.com/grpc/grpc/blob/master/doc/grpc_xds_bootstrap_format.md.
 
     Args:
         plane: The balancers.
@@ -173,7 +187,10 @@ def build_grpc_bootstrap(plane: ControlPlaneTarget, *, joins_servers: bool = Fal
 
 
 def build_bootstrap_variable(plane: ControlPlaneTarget, member: str) -> dict[str, str]:
-    """Return the variable with which the clients in a member find the control plane, in any language."""
+    """Return the environment variable with which a member's gRPC clients find the xDS control plane.
+
+    It works for clients in any language.
+    """
     return {
         BOOTSTRAP_VARIABLE: json.dumps(
             build_grpc_bootstrap(replace(plane, node=f"{member}{plane.node}")), separators=(",", ":")

@@ -1,4 +1,7 @@
-"""What a client's report (LRS) says about the members of a service. Any client can send anything."""
+"""Derives the call counts of a service's members from the load reports (LRS) of xDS clients.
+
+The reports are not trusted, because any client can send anything.
+"""
 
 from __future__ import annotations
 
@@ -11,10 +14,13 @@ from quaestor_actors.core.location import Location
 from quaestor_actors.core.xds.localities import XdsService, index_by_locality
 
 MAX_CALLS = 1_000_000
-"""The most calls that a client makes to one member in one interval. A larger number is ignored."""
+"""The largest plausible number of calls from one client to one member in one reporting interval.
+
+A larger number is ignored.
+"""
 
 MAX_LOCALITIES = 10_000
-"""The most localities with open calls that are remembered for one client."""
+"""The maximum number of localities whose unfinished calls are tracked for one client."""
 
 
 class LocalityCalls(NamedTuple):
@@ -28,18 +34,21 @@ class LocalityCalls(NamedTuple):
 
 
 class AbandonedCallDetector:
-    """Finds the calls that one Envoy has issued and never reports as ended: their callers have left.
+    """Detects the calls that an Envoy has issued but never reports as ended, because the caller gave up.
 
     A caller whose deadline passes leaves, so a member that hangs has no other errors.
     """
 
     def __init__(self) -> None:
-        """Start before the first report."""
+        """Create a detector that has not seen any load report yet."""
         self._unended_calls: dict[tuple[str, str], tuple[int, int]] = {}
-        """The calls without an end, and how many of them did not run at the last report, by service and locality."""
+        """The number of calls not reported as ended, by service and locality.
+
+        The second number says how many of them were not running at the last report.
+        """
 
     def add_abandoned_calls(self, report: Mapping[str, Sequence[LocalityCalls]]) -> dict[str, list[LocalityCalls]]:
-        """Return a report, by service, with the abandoned calls as further failures."""
+        """Return a copy of a load report in which abandoned calls are added as failed calls."""
         completed = {name: list(localities) for name, localities in report.items()}
         growth, running = Counter[tuple[str, str]](), Counter[tuple[str, str]]()
         for name, localities in report.items():
@@ -62,7 +71,10 @@ class AbandonedCallDetector:
 def attribute_calls(
     service: XdsService, reported: Iterable[LocalityCalls]
 ) -> tuple[dict[Location, CallCounts], dict[Location, int]]:
-    """Return the ended and the running calls of the members that do not count their own."""
+    """Return the counts of ended and of running calls for each member, from a client's load report.
+
+    Members that count their own failures are left out.
+    """
     members = index_by_locality(service)
     ended: dict[Location, CallCounts] = {}
     running: dict[Location, int] = {}

@@ -1,4 +1,4 @@
-"""The connected xDS clients, and what they reject, as plain data."""
+"""Data classes for the connected xDS clients, and for the resources that they have rejected."""
 
 from __future__ import annotations
 
@@ -7,43 +7,52 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rejection:
-    """A resource that a client has refused. The client keeps the previous version, if there was one."""
+    """An xDS resource that a client has rejected, with the reason.
+
+    The client keeps the previous version, if there was one.
+    """
 
     kind: str
     """The kind of resource: `listener`, `cluster` or `endpoints`."""
     resource: str
-    """The name of the resource; empty if the client has not said which one of several it means."""
+    """The name of the rejected resource, or empty if the client has not said which of several it means."""
     reason: str
-    """The reason, in the client's own words."""
+    """The error message with which the client has rejected the resource."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class XdsClient:
-    """One xDS stream. A gRPC client has one for each process, however many channels that has."""
+    """A client that is connected to the control plane over one xDS stream.
+
+    A gRPC client has one stream for each process, however many channels that has.
+    """
 
     address: str
-    """`HOST:PORT`, from which the client has connected."""
+    """The `HOST:PORT` from which the client has connected."""
     node_id: str
-    """The node ID in the client's bootstrap. Clients may share it, and all that follows from the bootstrap."""
+    """The node ID in the client's xDS bootstrap configuration.
+
+    Several clients may share it, and everything else that comes from the bootstrap.
+    """
     cluster: str
-    """The client's own cluster, from its bootstrap."""
+    """The cluster name that the client gives for itself in its xDS bootstrap configuration."""
     user_agent: str
     user_agent_version: str
     connected_s: float
     """The seconds for which the stream has been open."""
     services: tuple[str, ...]
-    """The services that the client follows, as it names them: `Greeter`, `prod/Greeter`, or `*` for all."""
+    """The services that the client subscribes to, such as `Greeter`, `prod/Greeter`, or `*` for all."""
     unserved: tuple[str, ...]
-    """The followed services that have no members at the moment."""
+    """The services that the client subscribes to and that have no members at the moment."""
     is_current: bool
-    """Whether the client has accepted the newest version of everything that it follows."""
+    """Whether the client has accepted the newest version of every resource that it subscribes to."""
     rejections: tuple[Rejection, ...]
-    """The rejections that still hold: the client has accepted no later version of the resource."""
+    """The resources that the client has rejected, and of which it has accepted no later version."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class XdsRejected:
-    """A client has refused a resource. It may do so again with each version."""
+    """An xDS client has rejected a resource, which it may do again with each version."""
 
     client: XdsClient
     rejection: Rejection

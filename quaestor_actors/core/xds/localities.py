@@ -1,4 +1,4 @@
-"""How clients spread their calls: by a policy, over members that belong to localities with weights.
+"""Chooses the xDS balancing policy of a service, and groups its members into weighted localities.
 
 gRPC's round robin ignores the weight of a single endpoint, but every client heeds the weight of a locality, and chooses
 one at random for each call. So members of equal weight share a locality, in which clients use round robin. Members that
@@ -20,24 +20,33 @@ from quaestor_actors.core.spec import ServiceSpec
 from quaestor_actors.core.xds.user_agents import ClientDialect
 
 _BASE_WEIGHT = 100
-"""The weight of the weakest member with a full share. Weights are whole numbers, so this is how exact they are."""
+"""The xDS weight of the lowest-weighted member, when that member has its full share of the calls.
+
+Weights are whole numbers, so this also sets their precision.
+"""
 
 _MAX_WEIGHT_RATIO = 1_000
-"""The highest ratio of the largest weight to the smallest. The sum over all members must fit into 32 bits."""
+"""The maximum ratio of the largest member weight to the smallest.
+
+The sum over all members must fit into 32 bits.
+"""
 
 ORCA_LOCALITY = "measured"
 """The name of the locality whose members the clients weigh by ORCA reports."""
 
 
 class XdsBalancingPolicy(Enum):
-    """How a client chooses a member."""
+    """The load-balancing policy with which an xDS client chooses a member for a call."""
 
     LEAST_REQUEST = auto()
-    """By the client's own running calls if it can, else round robin. Only Envoy heeds weights with it."""
+    """The client picks the member with the fewest of its own running calls, or else uses round robin.
+
+    Only Envoy heeds weights with this policy.
+    """
     BY_LOCALITY = auto()
-    """A locality by its weight, and there a member by ORCA if the client can, else round robin."""
+    """The client picks a locality by weight, then a member by ORCA load reports or by round robin."""
     RING_HASH = auto()
-    """By the call's affinity key."""
+    """The client picks the member by a consistent hash of the call's affinity key."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,65 +55,71 @@ class XdsEndpoint:
 
     location: Location
     address: str
-    """The member's IP address. EDS knows no names."""
+    """The member's IP address, because xDS endpoints (EDS) cannot be host names."""
     host: str
-    """The member's machine, as `same_host.identify_host` names it."""
+    """The identifier of the member's machine, as `same_host.identify_host` returns it."""
     weight: float | None
-    """The member's part of the calls, relative to the others; above 0. None: unknown, so the mean counts."""
+    """The member's positive weight relative to the other members, or None to use their mean weight."""
     orca_weight: float | None = None
-    """A factor for the mean weight, from the ORCA reports that the balancer reads."""
+    """The factor on the mean weight for this member, from the ORCA load reports that the balancer reads."""
     share: float = 1.0
-    """The fraction of its weight that the member gets now; 0: it is ejected."""
+    """The fraction of its weight that the member gets now, which is 0 while it is ejected."""
     reports_orca: bool = False
     counts_failures: bool = False
 
     @property
     def own_locality(self) -> str:
-        """The name of the member's locality if it has one to itself."""
+        """The name that the member's locality has if the member is alone in it."""
         return join_address(self.address, self.location.port)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServiceTls:
-    """How clients connect to the members of a service by TLS."""
+    """The TLS settings with which clients connect to the members of a service."""
 
     host_names: tuple[str, ...]
-    """The host names; the certificate of a member is for one of them."""
+    """The host names that a member's certificate may be issued for."""
     asks_for_certificate: bool
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class XdsService:
-    """A service, as clients find it."""
+    """A service with its members and settings, as the control plane offers it to xDS clients."""
 
     spec: ServiceSpec
     members: tuple[XdsEndpoint, ...] = ()
     tls: ServiceTls | None = None
-    """The TLS settings; None: clients connect in plain text."""
+    """The TLS settings for connections to the members, or None if clients connect in plain text."""
     has_orca_members: bool = False
-    """Whether some members report ORCA, and may share a locality."""
+    """Whether some members send ORCA load reports, and so may share one locality."""
     needs_call_reports: bool = False
-    """Whether some members do not count their own failures, so that clients have to."""
+    """Whether clients must report their calls, because some members do not count their own failures."""
     hosts_preferring_local: frozenset[str] = frozenset()
     """The hosts whose clients call only the members on the same host."""
     is_awaiting_addresses: bool = False
-    """Whether the service's members have no addresses yet."""
+    """Whether the IP addresses of the service's members are not known yet."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Locality:
-    """Members that a client chooses together."""
+    """An xDS locality, which is a weighted set of members that a client picks as a unit."""
 
     name: str
     weight: int
     members: tuple[tuple[str, int], ...]
     """The addresses and ports of the members, sorted."""
     priority: int = 0
-    """The priority, 0 or 1. Clients use priority 1 only while they reach no member with priority 0."""
+    """The locality's failover priority, 0 or 1.
+
+    Clients use priority 1 only while they reach no member with priority 0.
+    """
 
 
 def choose_policy(service: XdsService, dialect: ClientDialect) -> XdsBalancingPolicy:
-    """Return the policy for one kind of client. Envoy's does not follow the weights: it reconnects at each change."""
+    """Return the load-balancing policy of a service for one kind of client.
+
+    Envoy's policy does not depend on the weights, because Envoy reconnects at each change.
+    """
     if service.spec.affinity_key is not None:
         return XdsBalancingPolicy.RING_HASH
     if service.has_orca_members or (not dialect.is_envoy and len(set(_compute_weights(service).values())) > 1):
@@ -115,7 +130,7 @@ def choose_policy(service: XdsService, dialect: ClientDialect) -> XdsBalancingPo
 def build_localities(
     service: XdsService, dialect: ClientDialect, *, preferred_host: str | None = None
 ) -> tuple[Locality, ...]:
-    """Return the localities for one kind of client, sorted.
+    """Group a service's members into sorted xDS localities for one kind of client.
 
     Args:
         service: The service.
@@ -144,7 +159,10 @@ def build_localities(
 
 
 def index_by_locality(service: XdsService) -> Mapping[str, XdsEndpoint]:
-    """Return the members by `own_locality`. Clients refuse an address that comes twice, so the first one counts."""
+    """Return a service's members by the name of the locality that each would have alone.
+
+    Clients refuse an address that comes twice, so only the first member with an address counts.
+    """
     return {member.own_locality: member for member in reversed(service.members)}
 
 

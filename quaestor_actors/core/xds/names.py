@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 CERTIFICATE_PROVIDER = "quaestor"
-"""The certificate provider in the bootstrap of gRPC clients. Clusters of services with TLS name it."""
+"""The name of the certificate provider in the xDS bootstrap configuration of gRPC clients.
+
+The xDS clusters of services with TLS refer to it.
+"""
 
 CA_SECRET_NAME = "quaestor-authorities"  # noqa: S105 - a name
 """The name of the secret with the services' CAs in Envoy's bootstrap.

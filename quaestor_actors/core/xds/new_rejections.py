@@ -1,4 +1,7 @@
-"""Selects the new rejections. A client repeats one with each version, and many clients may be alike."""
+"""Filters the resource rejections of xDS clients, so that only new ones are reported.
+
+A client repeats a rejection with each version, and many clients may be alike.
+"""
 
 from __future__ import annotations
 
@@ -13,11 +16,17 @@ FORGET_AFTER_S = 600.0
 """The seconds without a repetition after which a rejection counts as new again."""
 MAX_KNOWN_REJECTIONS = 1000
 MAX_REPORTS_PER_PERIOD = 20
-"""The most new rejections in one period. Reasons may vary, and must not crowd out all other events."""
+"""The maximum number of new rejections that are reported in one rate-limit period.
+
+Their reasons may vary, and they must not crowd out all other events.
+"""
 REPORT_PERIOD_S = 60.0
 
 RejectionKey = tuple[str, str, Rejection]
-"""The machine of a client, its node id, and what it rejects. A client that connects again is still the same."""
+"""The identity of a rejection: the client's machine, its node ID, and what it rejects.
+
+A client that connects again is still the same.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -25,25 +34,25 @@ class KnownRejections:
     """The rejections that were reported to the operator already."""
 
     last_seen_at: Mapping[RejectionKey, float] = field(default_factory=dict)
-    """The time at which each rejection last came, the latest ones at the end."""
+    """The time at which each rejection was last received, ordered from oldest to latest."""
     report_times: tuple[float, ...] = ()
     """The times of the latest reports of new rejections."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NewRejection:
-    """A rejection that an operator does not know yet."""
+    """An xDS client's rejection of a resource that has not been reported to the operator yet."""
 
     client: XdsClient
     other_client_count: int
-    """The number of other clients that have rejected the same at the same time."""
+    """The number of other clients that have sent the same rejection at the same time."""
     rejection: Rejection
 
 
 def select_new_rejections(
     known: KnownRejections, rejected: Iterable[XdsRejected], now: float
 ) -> tuple[KnownRejections, list[NewRejection]]:
-    """Return the updated known rejections, and the new ones among those that have come together.
+    """Return the updated known rejections, and those of a batch of rejections that are new.
 
     Args:
         known: from the last call.

@@ -11,11 +11,11 @@ from quaestor_actors.core.location import Location, is_loopback
 from quaestor_actors.core.xds.localities import XdsEndpoint
 
 OWN_HOST = ""
-"""The balancer's own host."""
+"""The host identifier that stands for the machine on which the balancer runs."""
 
 MIN_SPILL_S = 2.0
 MAX_SPILL_S = 30.0
-"""The upper limit of the time for which calls spill over after a member has spare capacity again.
+"""The maximum seconds for which calls still go to other hosts after a local member has capacity again.
 
 The spillover itself frees that capacity, so the time doubles if the members are full again soon.
 """
@@ -23,14 +23,14 @@ The spillover itself frees that capacity, so the time doubles if the members are
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Spillover:
-    """The latest period in which the members of a host could not take all calls of its clients."""
+    """A period in which a host's clients also call other hosts, because the local members are overloaded."""
 
     until: float
     duration_s: float
 
 
 def identify_host(address: str, own_addresses: Container[str]) -> str:
-    """Return the host of a client or a member: its IP address, but `OWN_HOST` on the balancer's machine."""
+    """Return the host identifier for an IP address: `OWN_HOST` on the balancer's machine, else the address."""
     return OWN_HOST if is_loopback(address) or address in own_addresses else address
 
 
@@ -54,7 +54,7 @@ def find_failing_members(members: Collection[XdsEndpoint], calls: Mapping[Locati
 def update_spillovers(
     before: Mapping[str, Spillover], members: Collection[XdsEndpoint], overloaded: Container[Location], *, now: float
 ) -> dict[str, Spillover]:
-    """Return the current and recent spillovers by host.
+    """Return, by host, the current and recent periods in which calls spill over to other hosts.
 
     Args:
         before: From the last call.
@@ -76,12 +76,15 @@ def update_spillovers(
 def find_preferring_hosts(
     spills: Mapping[str, Spillover], members: Collection[XdsEndpoint], *, now: float
 ) -> frozenset[str]:
-    """Return the hosts whose clients call only the members there."""
+    """Return the hosts whose clients call only the members on the same host."""
     spilling = {host for host, spill in spills.items() if now < spill.until}
     return frozenset(member.host for member in _select_largest_share_members(members)) - spilling
 
 
 def _select_largest_share_members(members: Collection[XdsEndpoint]) -> list[XdsEndpoint]:
-    """Return the members with the largest share. Any other one would get all calls if it were alone on its host."""
+    """Return the members that have the largest share of the calls.
+
+    Any other member would get all calls if it were alone on its host.
+    """
     largest = max((member.share for member in members), default=0.0)
     return [member for member in members if member.share == largest]

@@ -1,6 +1,6 @@
-"""One stream of xDS: what the client follows, what it has, and what it gets next.
+"""Tracks one xDS stream: the client's subscriptions, what it was sent, and what to send next.
 
-`apply_request` takes a request. `plan_next_response` compares what the client follows with what it was sent last, so
+`apply_request` takes a request. `plan_next_response` compares the client's subscriptions with what it was sent last, so
 any order of requests and changes leads to the same state, and of several changes the client gets only the last.
 
 The rules are those of https://www.envoyproxy.io/docs/envoy/latest/api-docs/xds_protocol. Each resource that a client
@@ -18,14 +18,17 @@ from zlib import crc32
 from quaestor_actors.core.xds.clients import Rejection
 
 MAX_NAMES = 10_000
-"""The largest number of resources of one kind that a client may name."""
+"""The maximum number of resources of one kind that an xDS client may subscribe to by name."""
 
 WILDCARD = "*"
-"""The name that stands for all resources."""
+"""The resource name with which an xDS client subscribes to all resources."""
 
 
 class ResourceKind(StrEnum):
-    """The kinds of resources, in the order in which changes are sent: nothing refers to a resource that comes later."""
+    """The kinds of xDS resources, in the order in which changes are sent.
+
+    No resource refers to a resource that comes later.
+    """
 
     CLUSTER = "cluster"
     ENDPOINTS = "endpoints"
@@ -33,10 +36,16 @@ class ResourceKind(StrEnum):
 
 
 _RESOURCE_KINDS = tuple(ResourceKind)
-"""All resource kinds as a tuple. An enumeration is slow to iterate, and each change does so per client."""
+"""All resource kinds as a tuple, which is faster to iterate than the enumeration.
+
+Each change iterates over them once per client.
+"""
 
 _FULL_STATE_KINDS = frozenset({ResourceKind.CLUSTER, ResourceKind.LISTENER})
-"""The kinds of which a state-of-the-world response has all resources: the client drops the others."""
+"""The resource kinds for which a state-of-the-world response must contain every resource.
+
+The client drops the resources that are missing.
+"""
 
 
 class TooManyNamesError(ValueError):
@@ -44,32 +53,32 @@ class TooManyNamesError(ValueError):
 
 
 class ResourceCatalog(Protocol):
-    """The current resources, as one client gets them."""
+    """The source of the current xDS resources and their versions for one client."""
 
     def list_names(self, kind: ResourceKind) -> Collection[str] | None:
-        """Return the names of all resources of a kind; None: they are not known yet."""
+        """Return the names of all resources of a kind, or None if they are not known yet."""
         ...
 
     def get_version(self, kind: ResourceKind, name: str) -> str | None:
-        """Return the version of a resource, which changes with its content; None: it is not known yet."""
+        """Return the version of a resource, which changes with its content, or None if it is not known yet."""
         ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StateOfWorldRequest:
-    """A request for the state of the world: it names all that the client follows."""
+    """An xDS state-of-the-world request, which names all resources that the client subscribes to."""
 
     kind: ResourceKind
     names: Collection[str] = ()
     nonce: str = ""
     """The nonce of the response to which the client refers."""
     error: str = ""
-    """The reason why the client rejects that response; empty: it does not."""
+    """The reason why the client rejects the response named by `nonce`, or empty if it does not."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeltaRequest:
-    """A request for changes: it names what the client begins and ceases to follow."""
+    """An incremental (delta) xDS request, which adds and removes subscriptions to resources."""
 
     kind: ResourceKind
     subscribed_names: Collection[str] = ()
@@ -82,25 +91,28 @@ class DeltaRequest:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class XdsResponse:
-    """The resources that a client gets."""
+    """An xDS response, with the names and the version of the resources that are sent to a client."""
 
     kind: ResourceKind
     names: tuple[str, ...]
     removed_names: tuple[str, ...] = ()
-    """Resources that do not exist any more. Only a response with changes names them."""
+    """The names of the resources that no longer exist, which only a delta response lists."""
     version: str
-    """A version that is equal for equal content. So it is the nonce, too, and equal responses can share bytes."""
+    """The version of the response, which is the same for equal content.
+
+    It is also the nonce, so equal responses can share their bytes.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Subscription:
-    """The resources of one kind that a client follows."""
+    """An xDS client's subscription to the resources of one kind."""
 
     names: frozenset[str] = frozenset()
     is_implicit: bool = False
-    """Whether the client follows all resources, because its first request named none."""
+    """Whether the client subscribes to all resources because its first request named none."""
     sent_versions: Mapping[str, str] = field(default_factory=dict)
-    """The versions that the client was sent last."""
+    """The version of each resource that was last sent to the client, by resource name."""
     last_response: XdsResponse | None = None
     is_answered: bool = True
     """Whether the client has accepted or rejected the last response."""
@@ -108,27 +120,27 @@ class Subscription:
 
     @property
     def follows_all(self) -> bool:
-        """Whether the client follows all resources, also future ones."""
+        """Whether the client subscribes to all resources, including future ones."""
         return self.is_implicit or WILDCARD in self.names
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class XdsStreamState:
-    """The state of one stream."""
+    """The state of one xDS stream, with the client's subscriptions by resource kind."""
 
     is_delta: bool
     subscriptions: Mapping[ResourceKind, Subscription] = field(default_factory=dict)
 
     @property
     def rejections(self) -> tuple[Rejection, ...]:
-        """All rejections that still hold."""
+        """The resources that the client has rejected, and of which it has accepted no later version."""
         return tuple(rejection for each in self.subscriptions.values() for rejection in each.rejections)
 
 
 def apply_request(
     stream: XdsStreamState, request: StateOfWorldRequest | DeltaRequest
 ) -> tuple[XdsStreamState, tuple[Rejection, ...]]:
-    """Return the stream after a request, and the resources that the client rejects by it.
+    """Apply a client's request to the stream, and return the new state and the resources that it rejects.
 
     Raises:
         TooManyNamesError: The client names too many resources.
@@ -196,7 +208,9 @@ def _copy_subscription(
     is_answered: bool,
     rejections: tuple[Rejection, ...] | None = None,
 ) -> Subscription:
-    """Return the subscription after a response or its answer. `replace` takes three times as long.
+    """Return a copy of a subscription with new values for what was sent and answered.
+
+    `replace` would take three times as long.
 
     This runs for each client at each change.
     """
@@ -221,20 +235,26 @@ def _forget_sent(subscription: Subscription, names: frozenset[str]) -> Subscript
 
 
 def _forget_unsubscribed(subscription: Subscription) -> Subscription:
-    """Return the subscription without what the client does not follow any more, and has dropped."""
+    """Return the subscription without the sent versions of resources that the client has unsubscribed from.
+
+    The client has dropped these resources.
+    """
     if subscription.follows_all:
         return subscription
     return _forget_sent(subscription, frozenset(subscription.sent_versions.keys() - subscription.names))
 
 
 def _parse_rejections(response: XdsResponse, error: str) -> tuple[Rejection, ...]:
-    """Return the resources that an error is about: clients put them into the text alone."""
+    """Return a rejection for each resource that a client's error message names.
+
+    Clients name the resources only in the text.
+    """
     named = response.names if len(response.names) == 1 else tuple(name for name in response.names if name in error)
     return tuple(Rejection(kind=response.kind.value, resource=name, reason=error) for name in named or ("",))
 
 
 def plan_next_response(stream: XdsStreamState, catalog: ResourceCatalog) -> tuple[XdsStreamState, XdsResponse] | None:
-    """Return the next response and the stream after it; None: the client has all that it follows."""
+    """Return the stream's new state and the next response to send, or None if the client is up to date."""
     for kind in _RESOURCE_KINDS:
         subscription = stream.subscriptions.get(kind)
         if subscription is None:
@@ -270,7 +290,7 @@ def plan_next_response(stream: XdsStreamState, catalog: ResourceCatalog) -> tupl
 def _list_subscribed_names(
     kind: ResourceKind, subscription: Subscription, catalog: ResourceCatalog
 ) -> frozenset[str] | None:
-    """Return the names of all resources that the client follows; None: they are not known yet."""
+    """Return the names of all resources that the client subscribes to, or None if they are not known yet."""
     if not subscription.follows_all:
         return subscription.names
     known = catalog.list_names(kind)
@@ -280,7 +300,7 @@ def _list_subscribed_names(
 def _build_response(
     kind: ResourceKind, subscription: Subscription, wanted: Mapping[str, str], *, gone: Collection[str], is_delta: bool
 ) -> XdsResponse | None:
-    """Return the response that brings a client up to date; None: it has everything."""
+    """Return the response that brings a client up to date, or None if the client has everything."""
     changed = sorted(name for name, version in wanted.items() if subscription.sent_versions.get(name) != version)
     removed = sorted(gone)
     # A client that follows everything waits for an answer even if there is nothing.

@@ -1,4 +1,4 @@
-"""What the clients of different makers and versions can do."""
+"""Detects the xDS features that a client supports from its user agent and version."""
 
 from __future__ import annotations
 
@@ -13,22 +13,30 @@ _CLIENT_SIDE_WRR_VERSIONS: Final[tuple[tuple[str, tuple[int, ...]], ...]] = (
     ("gRPC Java", (1, 54)),
     ("envoy", ()),
 )
-"""The prefixes of user agents, and the first versions with `client_side_weighted_round_robin`:
-https://github.com/grpc/grpc/blob/master/doc/grpc_xds_features.md. Node has it only behind a switch."""
+"""The first version with `client_side_weighted_round_robin` for each user agent prefix.
+
+See https://github.com/grpc/grpc/blob/master/doc/grpc_xds_features.md. Node has it only behind a switch.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class ClientDialect:
-    """The form in which a client needs the resources."""
+    """The xDS features of a client that decide the form of the resources that it is sent."""
 
     supports_client_side_wrr: bool
-    """Whether the client knows `client_side_weighted_round_robin`. Others get weights from the balancer."""
+    """Whether the client supports `client_side_weighted_round_robin`.
+
+    Other clients get their weights from the balancer.
+    """
     is_envoy: bool
-    """Whether the client is Envoy: it names certificates by secrets, has own routes, and heeds member weights."""
+    """Whether the client is Envoy.
+
+    Envoy names certificates by secrets, has routes of its own, and heeds the weights of members.
+    """
 
 
 def detect_dialect(user_agent: str, version: str) -> ClientDialect:
-    """Return the dialect of a client.
+    """Return the xDS features that a client supports, judged by its user agent and version.
 
     Args:
         user_agent: Such as `gRPC C-core linux Python`.

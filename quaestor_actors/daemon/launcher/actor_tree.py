@@ -1,4 +1,4 @@
-"""The two processes of an actor tree that the launcher watches: the system's administrator and the root actor."""
+"""Starts, watches and ends the actor system's administrator process and the root actor's process."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class ActorTree:
     """A running actor system, and its root actor as soon as `start_root` has created it."""
 
     def __init__(self, system: ActorSystem, admin_process: WatchedProcess) -> None:
-        """Take a system that this process has started."""
+        """Wrap an actor system that this process has started."""
         self._system = system
         self._admin_process = admin_process
         self._root_process: WatchedProcess | None = None
@@ -34,7 +34,7 @@ class ActorTree:
 
     @property
     def admin_process(self) -> ProcessId:
-        """The administrator's process."""
+        """The process of the actor system's administrator, which creates the root actor."""
         return self._admin_process.process
 
     @property
@@ -50,7 +50,7 @@ class ActorTree:
 
     @property
     def fds(self) -> tuple[int, ...]:
-        """The descriptors that are readable when one of the two processes has ended."""
+        """The pidfds of the administrator and the root actor, which become readable when a process ends."""
         return tuple(each.pidfd for each in (self._admin_process, self._root_process) if each is not None)
 
     def start_root(self, *messages: object) -> None:
@@ -66,7 +66,7 @@ class ActorTree:
             self.connection.send(self._root_address, message)
 
     def rewatch_root(self, pid: int) -> bool:
-        """Watch the process that the root actor names as its own; return whether it lives."""
+        """Watch the pid that the root actor has reported as its own, and return whether that process is alive."""
         if self._root_process is not None and self._root_process.process.pid != pid:
             processes.forget(self._root_process)
             self._root_process = processes.watch_pid(pid)
@@ -78,20 +78,20 @@ class ActorTree:
             self.connection.send(self._root_address, message)
 
     def send_without_waiting(self, message: object) -> None:
-        """Send a message to the root actor without waiting for it: it may hang."""
+        """Send a message to the root actor without blocking, because the actor may hang."""
         self.connection.start_send(self._root_address, message)
 
     def ping_admin(self) -> None:
-        """Send the administrator a message without waiting for it."""
+        """Send the actor system's administrator a ping without blocking."""
         self.connection.start_admin_ping()
 
     @property
     def awaits_admin(self) -> bool:
-        """Whether the administrator has not taken a message yet."""
+        """Whether the actor system's administrator has not yet accepted the last message to it."""
         return self.connection.is_admin_send_pending
 
     def find_ended_process(self, ready: tuple[int, ...]) -> str | None:
-        """Return the name of the process whose end made one of these descriptors readable; None if there is none."""
+        """Return the name of the watched process that has ended, given the readable descriptors, or None."""
         if self._admin_process.pidfd in ready:
             return "actor system"
         if self._root_process is not None and self._root_process.pidfd in ready:
@@ -99,7 +99,7 @@ class ActorTree:
         return None
 
     def end(self, *, graceful: bool) -> None:
-        """End the actor system with all its actors; the connection stays open."""
+        """End the actor system with all its actors, but leave the connection open."""
         if self._root_process is not None:
             processes.forget(self._root_process)
             self._root_process = None
@@ -145,7 +145,7 @@ def kill_and_wait(watched: WatchedProcess) -> None:
 
 
 def _watch_only_child(admin_process: WatchedProcess) -> WatchedProcess:
-    """Return the process of the actor that the administrator has just created."""
+    """Find and watch the process of the root actor, which the administrator has just created."""
     pid = admin_process.process.pid
     try:
         children = Path(f"/proc/{pid}/task/{pid}/children").read_text(encoding="ascii").split()

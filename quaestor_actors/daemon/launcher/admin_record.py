@@ -1,4 +1,6 @@
-"""The record of which administrator a launcher has started. It is in shared memory, so that none can get lost.
+"""Records in shared memory which actor system administrator process a launcher has started.
+
+Shared memory ensures that no administrator can get lost.
 
 A launcher that is suspended while an administrator starts gives that one up when it resumes, and starts another. The
 first administrator may continue only then. So it registers before it checks whether the launcher still expects it, and
@@ -26,10 +28,13 @@ _NO_ADMIN = 0
 
 
 class AdminRecord:
-    """A shared page of memory. The launcher creates it before it forks administrators, which inherit it."""
+    """A shared memory page in which the actor system's administrator process registers with the launcher.
+
+    The launcher creates it before it forks administrators, which inherit it.
+    """
 
     def __init__(self, directory: Path) -> None:
-        """Expect no administrator.
+        """Create the shared page, with no administrator process expected yet.
 
         Args:
             directory: the cluster's runtime directory, which identifies the cluster's administrators.
@@ -40,24 +45,27 @@ class AdminRecord:
         self._start_number = _NO_ADMIN
 
     def expect_next_admin(self) -> None:
-        """Expect the administrator that is started next."""
+        """Reset the record for the administrator process that the launcher is about to start."""
         self._start_number += 1
         _ADMIN_LAYOUT.pack_into(self._page, _EXPECTED_LAYOUT.size, 0, 0)
         _EXPECTED_LAYOUT.pack_into(self._page, 0, self._start_number)
 
     def dismiss_admin(self) -> ProcessId | None:
-        """Stop expecting an administrator; return the one that has registered, for the caller to end."""
+        """Stop waiting for an administrator process, and return the one that has registered, if any.
+
+        The caller must end that process.
+        """
         _EXPECTED_LAYOUT.pack_into(self._page, 0, _NO_ADMIN)
         return self.process
 
     @property
     def process(self) -> ProcessId | None:
-        """The administrator that has registered since the last `expect_next_admin`."""
+        """The administrator process that has registered since the last `expect_next_admin`, or None."""
         pid, ticks = _ADMIN_LAYOUT.unpack_from(self._page, _EXPECTED_LAYOUT.size)
         return ProcessId(pid=pid, start_ticks=ticks) if pid else None
 
     def register_as_admin(self) -> bool:
-        """Register this process as the administrator; return whether the launcher still expects it."""
+        """Register this process as the administrator, and return whether the launcher still waits for it."""
         _ADMIN_LAYOUT.pack_into(self._page, _EXPECTED_LAYOUT.size, os.getpid(), read_start_ticks(os.getpid()) or 0)
         expected: int = _EXPECTED_LAYOUT.unpack_from(self._page, 0)[0]
         # The lock exists for as long as this process does.

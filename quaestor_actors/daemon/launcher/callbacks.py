@@ -12,13 +12,16 @@ from quaestor_actors.core.spec import ClusterSpec
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LauncherCallbacks:
-    """The functions with which the launcher reports to its user. It calls them in its own thread."""
+    """The callbacks through which the launcher reports progress to the command that runs it.
+
+    The launcher calls them in its own thread.
+    """
 
     on_change: Callable[[TreeChanged], None]
     print_line: Callable[[str], None]
-    """The function that gets each line for the log."""
+    """The function that prints one line of the launcher's log."""
     on_reload: Callable[[ClusterSpec, ChangePlan], None]
     on_waiting: Callable[[float], None]
-    """The function that periodically gets the seconds until the launcher gives up, while the cluster stops."""
+    """The function that is called periodically during shutdown with the seconds left until the timeout."""
     on_ready: Callable[[str], None] | None = None
-    """The function that gets the status once, when the start is complete; None: no caller waits for it."""
+    """The function that is called once with the status when the start is complete, or None if unneeded."""

@@ -1,6 +1,6 @@
-"""The configurations of a running cluster: one is in force, the next may be on trial, and a failed one is undone.
+"""Tracks which configuration is in force and which is on trial, and rolls back a failed one.
 
-The launcher records each of them in the history, so its successor continues from there if it is killed.
+The launcher records each configuration in the history, so its successor continues from there if it is killed.
 """
 
 from __future__ import annotations
@@ -30,24 +30,24 @@ from quaestor_actors.errors import OperationError
 LAUNCHED = "launched"
 
 ReadPreviousSpec = Callable[[Configuration], ClusterSpec | None]
-"""A function that reads a configuration of the history; it returns None if that cannot be used any more."""
+"""A function that loads a configuration from the history, or returns None if it is no longer usable."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeRequest:
-    """The request for a configuration: who wants it, and how it arrived."""
+    """Who requested a configuration change, and by what means."""
 
     by: str
     how: str
     canary: Canary | None = None
     is_rollback: bool = False
-    """Whether the configuration comes from the history, and not from the files."""
+    """Whether the configuration comes from the history instead of the files."""
     was_good: bool = False
-    """Whether the configuration has passed its trial once, so that its one-off steps have completed."""
+    """Whether the configuration passed a trial earlier, so that its one-off steps have completed."""
 
 
 def _find_set_aside_entry(past: ConfigurationHistory) -> HistoryEntry | None:
-    """Return the history entry of the files, if it has failed or an operator has rolled it back."""
+    """Return the history entry of the configuration files, if it failed or an operator rolled it back."""
     latest = past.entries[-1]
     if latest.set_aside is not None:
         return past.find_entry(latest.set_aside)
@@ -57,7 +57,10 @@ def _find_set_aside_entry(past: ConfigurationHistory) -> HistoryEntry | None:
 def _plan_without_member_reports(
     previous: ClusterSpec | None, spec: ClusterSpec, unfinished: ClusterSpec | None = None
 ) -> PlannedChange:
-    """Return the plan of a launcher that has no reports of its members yet; they may run an unfinished change."""
+    """Plan a configuration change at launch, before any member has reported its state.
+
+    The members may still run an unfinished change.
+    """
     if previous is None:
         return PlannedChange(plan=plan.ChangePlan())
     ports = {} if unfinished is None else list_ports(unfinished.agents)
@@ -69,7 +72,7 @@ def _describe_actions(planned: PlannedChange) -> tuple[str, ...]:
 
 
 class ConfigurationTracker(EventSource):
-    """Tracks a cluster's configurations in its history, with the specifications that the launcher needs."""
+    """Tracks a cluster's configuration in force, its trial and its rollback target, and records them."""
 
     def __init__(
         self,
@@ -79,7 +82,7 @@ class ConfigurationTracker(EventSource):
         runtime: Path | None = None,
         persistent_directory: Path | None = None,
     ) -> None:
-        """Store the directories; nothing is read yet.
+        """Create the tracker without reading the history yet.
 
         Args:
             logs: the cluster's log directory.
@@ -94,22 +97,25 @@ class ConfigurationTracker(EventSource):
         self._print_line = print_line
         self._last_history_error = ""
         self._latest_entry: HistoryEntry | None = None
-        """The history entry of the last configuration; None: the cluster has no files."""
+        """The history entry of the latest configuration, or None if the cluster has no configuration files."""
         self._last_number_before_launch = 0
-        """The number of the last configuration before this launcher."""
+        """The number of the last history entry that existed before this launcher started."""
         self._last_good_spec: ClusterSpec | None = None
-        """The last good specification, as its files have it."""
+        """The last good specification as its files define it, without manual scaling."""
         self._last_good_entry: HistoryEntry | None = None
         self._set_aside_entry: HistoryEntry | None = None
-        """The entry of the files, if it has failed or an operator has rolled it back; None: it is in force."""
+        """The history entry of the configuration files if it failed or was rolled back, or else None."""
         self.change: ConfigurationChange | None = None
-        """The change that is on trial; None: the specification in force is good."""
+        """The configuration change that is on trial, or None if the specification in force is good."""
         self.difference_reason = ""
-        """Why the files are not in force; empty: they are."""
+        """The reason why the configuration files are not in force, or empty if they are."""
 
     @property
     def _entry_in_force(self) -> HistoryEntry | None:
-        """The configuration with which the cluster runs; None: there is none, or not all members have it."""
+        """The history entry of the configuration in force, or None if there is none.
+
+        It is also None if not all members have that configuration.
+        """
         if self._latest_entry is None or self._latest_entry.result in {
             ConfigurationOutcome.TRIAL,
             ConfigurationOutcome.CANARY,
@@ -119,7 +125,7 @@ class ConfigurationTracker(EventSource):
         return None if self._latest_entry.result is ConfigurationOutcome.PAUSED else self._last_good_entry
 
     def _read_history(self) -> ConfigurationHistory:
-        """Return the history, with the secrets that are still kept."""
+        """Read the configuration history, and fill in the secrets that are still stored for its entries."""
         past, runtime = self._history.read(), self._runtime_directory
         if runtime is None:
             return past
@@ -130,9 +136,10 @@ class ConfigurationTracker(EventSource):
         return replace(past, entries=tuple(entries))
 
     def _store_secrets(self, spec: ClusterSpec, previous: HistoryEntry | None = None) -> None:
-        """Store the secrets of a configuration, in addition to those that a failed change or a rollback returns to.
+        """Save the secrets of a configuration, and keep those that a rollback may still need.
 
-        Those of a failed change and of the previous entry stay, too: they must be masked in their members' output.
+        The secrets of a failed change and of the previous entry stay, too: they must be masked in their members'
+        output.
         """
         if self._runtime_directory is None or spec.origin is None:
             return
@@ -167,7 +174,7 @@ class ConfigurationTracker(EventSource):
     def choose_start_spec(
         self, spec: ClusterSpec, read_previous: ReadPreviousSpec, *, has_members: Callable[[], bool]
     ) -> ClusterSpec:
-        """Return the specification to start with: that of the files, or the one that was in force until now.
+        """Return the specification to launch with, which is that of the files or the one last in force.
 
         Args:
             spec: the specification from the files.
@@ -205,7 +212,10 @@ class ConfigurationTracker(EventSource):
         return self._start_with_changed_files(spec, past, in_force, read_previous, has_members=has_members)
 
     def withdraw_launch(self) -> None:
-        """Remove the entry that `choose_start_spec` has added, if any: the launcher exits before anything has run."""
+        """Remove the history entry that this launch has added, because the launcher exits before starting.
+
+        `choose_start_spec` may have added such an entry.
+        """
         if self._latest_entry is not None and self._latest_entry.number > self._last_number_before_launch:
             try:
                 self._history.remove_entry(self._latest_entry)
@@ -221,7 +231,7 @@ class ConfigurationTracker(EventSource):
     def _resume_configuration(
         self, entry: HistoryEntry, spec: ClusterSpec, read_previous: ReadPreviousSpec, previous: HistoryEntry | None
     ) -> ClusterSpec:
-        """Continue with the configuration of the last launcher, and with its trial if that had not ended."""
+        """Resume the previous launcher's configuration, including its trial if that had not ended."""
         if spec.origin is not None and spec.origin.is_equivalent_to(entry.configuration):
             # It has all of its secrets, also those that were not kept.
             entry = replace(entry, configuration=spec.origin)
@@ -247,7 +257,10 @@ class ConfigurationTracker(EventSource):
         return spec
 
     def _add_if_secrets_differ(self, entry: HistoryEntry, spec: ClusterSpec) -> None:
-        """Begin a new entry if one was read with the current secrets, because its own are gone."""
+        """Add a history entry if an old configuration had to be loaded with the current secrets.
+
+        That happens when its own secrets are gone.
+        """
         if spec.origin is None or spec.origin.secrets_digest == entry.configuration.secrets_digest:
             return
         what = f"configuration {entry.number} with the current secrets, because its own are gone"
@@ -275,7 +288,7 @@ class ConfigurationTracker(EventSource):
         *,
         has_members: Callable[[], bool],
     ) -> ClusterSpec:
-        """Start with changed files, as a trial if members are still running.
+        """Start with configuration files that have changed, as a trial if members are still running.
 
         If only an operator may apply the files, start with the configuration in force instead.
         """
@@ -304,7 +317,10 @@ class ConfigurationTracker(EventSource):
         return spec
 
     def read_recent_specs(self, read_previous: ReadPreviousSpec) -> Iterator[ClusterSpec]:
-        """Yield the specifications whose members the last commit or rollback had to stop."""
+        """Yield the recent specifications from the history whose members may still need to be stopped.
+
+        The last commit or rollback had to stop those members.
+        """
         past = self._read_history()
         numbers = {each for entry in past.entries[-2:] for each in (entry.number, entry.former)}
         for entry in past.entries:
@@ -312,7 +328,10 @@ class ConfigurationTracker(EventSource):
                 yield spec
 
     def _accept_as_good(self, entry: HistoryEntry) -> HistoryEntry:
-        """Mark an entry as good and return it: if none was proven yet, the one in force is the best there is."""
+        """Mark a history entry as good although it has not passed a trial, and return it.
+
+        If none was proven yet, the one in force is the best there is.
+        """
         if entry.result is ConfigurationOutcome.GOOD:
             return entry
         return self._history.record_result(
@@ -322,12 +341,15 @@ class ConfigurationTracker(EventSource):
     # Changes
 
     def find_earlier_entry(self, number: int) -> HistoryEntry | None:
-        """Return the entry of a number, or for 0 the last good one before the one in force; None: there is none."""
+        """Return the history entry with a given number, or None if there is none.
+
+        Number 0 means the last good entry before the one in force.
+        """
         past = self._read_history()
         return past.find_entry(number) if number else past.previous_good
 
     def must_wait_for_operator(self, spec: ClusterSpec, *, is_requested: bool) -> bool:
-        """Return whether changed files have to wait until an operator applies them.
+        """Return whether changed configuration files have to wait until an operator applies them.
 
         Args:
             spec: the specification from the files.
@@ -350,7 +372,9 @@ class ConfigurationTracker(EventSource):
         return True
 
     def _is_in_force(self, origin: Configuration, *, is_previous: bool = False) -> bool:
-        """Return whether a configuration is in force. If the files have it, nothing differs any more.
+        """Return whether a configuration is the one in force.
+
+        If it is and comes from the files, also record that the files no longer differ.
 
         Args:
             origin: the configuration.
@@ -381,7 +405,7 @@ class ConfigurationTracker(EventSource):
         *,
         is_any_serving: bool,
     ) -> bool:
-        """Put a specification on trial; return False if it is in force, or on trial, already.
+        """Put a specification on trial, and return False if it is already in force or on trial.
 
         Args:
             spec: the new specification.
@@ -446,7 +470,7 @@ class ConfigurationTracker(EventSource):
         self._update_difference_reason(self._latest_entry)
 
     def apply_verdict(self, verdict: ChangeVerdict, running: ClusterSpec) -> ClusterSpec | None:
-        """Apply the verdict on the change; return the specification to roll back to, or None.
+        """Apply a trial's verdict, and return the specification to roll back to, or None for no rollback.
 
         Args:
             verdict: the outcome of the trial.
@@ -477,14 +501,14 @@ class ConfigurationTracker(EventSource):
         return self._roll_back(ConfigurationOutcome.ROLLED_BACK, verdict.error)
 
     def abort(self, by: str) -> ClusterSpec | None:
-        """End a trial or a pause by hand; return the specification to roll back to, or None if there is none."""
+        """Abort the change that is on trial or paused, and return the specification to roll back to, if any."""
         is_paused = self._latest_entry is not None and self._latest_entry.result is ConfigurationOutcome.PAUSED
         if self._last_good_spec is None or (self.change is None and not is_paused):
             return None
         return self._roll_back(ConfigurationOutcome.ABORTED, f"aborted by {by}")
 
     def promote(self, by: str) -> None:
-        """Give all members the configuration that the canaries have."""
+        """Promote the canary configuration, so that all members get it."""
         if self.change is not None and self._latest_entry is not None and not self.change.failure:
             self.change = replace(self.change, canary=None)
             self._latest_entry = self._history.record_canary(
@@ -493,7 +517,7 @@ class ConfigurationTracker(EventSource):
             self._report_history_error()
 
     def record_unapplied_files(self) -> None:
-        """Record that the files have changed, and wait for an operator to apply them."""
+        """Record that the configuration files have changed and are waiting for an operator to apply them."""
         if (entry := self._entry_in_force or self._latest_entry) is not None:
             stays = ", which stays in force" if entry.result is ConfigurationOutcome.GOOD or self.change is None else ""
             self.difference_reason = f"the files have changed since configuration {entry.number}{stays}"
@@ -515,7 +539,7 @@ class ConfigurationTracker(EventSource):
             self._report_history_error()
 
     def _update_difference_reason(self, entry: HistoryEntry) -> None:
-        """Update the reason why the files are not in force."""
+        """Update the reason why the configuration files are not in force, from a history entry's outcome."""
         good = f", and {self._last_good_entry.number} is in force again" if self._last_good_entry is not None else ""
         ran = [name for step in entry.steps or () if step.kind is StepKind.RUN for name in step.agents]
         stays = f"; going back does not undo what {format_member_list(ran)} may have done" if ran else ""
@@ -539,7 +563,7 @@ class ConfigurationTracker(EventSource):
                 self.difference_reason = ""
 
     def tick(self) -> None:
-        """Try again to write what the history has only in memory, and the secrets that were removed."""
+        """Retry writing unsaved history entries, and restore secret files that were removed."""
         # The launcher reports a runtime directory that cannot be written.
         with suppress(OSError, OperationError):
             kept_secrets.write_missing_files(self._secret_files)
@@ -553,7 +577,7 @@ class ConfigurationTracker(EventSource):
 
     @property
     def view(self) -> ConfigurationView | None:
-        """The view of the configuration that commands show."""
+        """The latest configuration and its outcome, as commands show them."""
         if self._latest_entry is None:
             return None
         canary = self.change.canary if self.change is not None else None

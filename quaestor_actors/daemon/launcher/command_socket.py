@@ -1,4 +1,4 @@
-"""The socket on which a launcher takes commands of its user, and the process that it forks for them.
+"""The Unix socket on which a launcher accepts CLI commands, and the forked process that runs them.
 
 A launcher has imported most of what a command needs. With the first command it forks a process that runs this one and
 those that follow, and that ends after a while without any. So the launcher neither waits for a command nor grows.
@@ -18,12 +18,15 @@ from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.util import system_calls
 
 LISTEN_BACKLOG = 64
-"""The number of commands that may wait for the forked process; further ones run in their own processes."""
+"""The number of commands that may wait in the socket's queue.
+
+Further commands run in their own processes.
+"""
 _CREDENTIALS = struct.Struct("3i")
-"""The pid, user and group of a peer; see unix(7)."""
+"""The layout of the `SO_PEERCRED` result, which holds a socket peer's pid, uid and gid; see unix(7)."""
 
 ServeCommands = Callable[[socket.socket, socket.socket], None]
-"""A function that serves a first connection and then those of a listening socket; it returns when idle."""
+"""A function that serves CLI commands from a first connection and a listening socket until it is idle."""
 
 
 class CommandSocket(EventSource):
@@ -40,19 +43,25 @@ class CommandSocket(EventSource):
         self._serve = serve
         self._listener: socket.socket | None = None
         self._file_id: tuple[int, int] | None = None
-        """The device and inode of the socket's file."""
+        """The device and inode numbers of the socket's file, to detect that it was removed or replaced."""
         self._pidfd: int | None = None
-        """The pidfd of the process that runs commands. While it lives, that process accepts the connections."""
+        """The pidfd of the forked process that runs commands.
+
+        While it lives, that process accepts the connections.
+        """
 
     @property
     def fds(self) -> tuple[int, ...]:
-        """The descriptors that are readable when a command has come, or when the process has ended."""
+        """The descriptors that become readable when a command arrives, or the forked command process ends."""
         if self._pidfd is not None:
             return (self._pidfd,)
         return () if self._listener is None else (self._listener.fileno(),)
 
     def ensure_listening(self) -> None:
-        """Listen, also after the socket's file was removed. If that is impossible, commands run by themselves."""
+        """Open the listening socket if it is not open, or if its file was removed.
+
+        If that is impossible, each command runs in its own process.
+        """
         if self._path is None or (self._listener is not None and _read_file_id(self._path) == self._file_id):
             return
         self.close()
@@ -78,7 +87,7 @@ class CommandSocket(EventSource):
         self.ensure_listening()
 
     def handle_readable(self, ready: Iterable[int]) -> None:
-        """Fork a process for a command that has come, or record that this process has ended."""
+        """Fork a process for an incoming command, or record that the forked process has ended."""
         if self._pidfd is not None:
             if self._pidfd in ready:
                 os.close(self._pidfd)

@@ -1,4 +1,4 @@
-"""The configuration files of a running cluster: the launcher watches them, and reads them again when they change."""
+"""Watches a running cluster's configuration files, and reads them again when they change."""
 
 from __future__ import annotations
 
@@ -20,41 +20,59 @@ from quaestor_actors.errors import ConfigError, ConflictError, OperationError
 
 FILE_POLL_INTERVAL_S = 1.0
 READ_DEADLINE_S = 30.0
-"""The time limit for a read, which takes under a second, but hangs on a pipe or an unresponsive file system."""
+"""The seconds after which a read of the configuration is given up.
+
+A read takes under a second, but hangs on a pipe or an unresponsive file system.
+"""
 
 
 class PendingSpec(Protocol):
-    """A specification that another process is reading."""
+    """A future for a cluster specification that another process is reading from the configuration."""
 
     def fileno(self) -> int:
-        """Return a descriptor that is readable as soon as `wait_for_result` returns at once."""
+        """Return a descriptor that becomes readable when the result is ready.
+
+        `wait_for_result` then returns at once.
+        """
 
     def wait_for_result(self) -> ClusterSpec:
-        """Return the specification, once; raise ConfigError or OperationError if the files cannot be used."""
+        """Wait for the cluster specification and return it, which is possible only once.
+
+        Raise ConfigError or OperationError if the files cannot be used.
+        """
 
     def cancel(self) -> None:
-        """Stop reading. `wait_for_result` must not be called then."""
+        """Cancel the read of the configuration.
+
+        `wait_for_result` must not be called afterwards.
+        """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigurationSource:
-    """Configuration files, and the function that reads them."""
+    """The configuration files of a cluster, and the function that reads them."""
 
     files: tuple[Path, ...]
-    """The files to watch. A change of any of them counts, also its creation."""
+    """The configuration files to watch for changes, including their creation."""
     begin_reading: Callable[[Configuration | None], PendingSpec]
-    """The function that begins to read a configuration of the history, or the files for None.
+    """The function that starts reading a configuration from the history, or the files if given None.
 
     It returns at once, and raises OperationError if it cannot begin.
     """
     watched_patterns: tuple[str, ...] = ()
-    """The patterns of further files to watch, as in `Configuration`. Each read may bring others."""
+    """The glob patterns of additional files to watch, as in `Configuration`.
+
+    Each read may bring others.
+    """
     read_at_ns: int = 0
-    """The time at which the first read began, in nanoseconds since the epoch."""
+    """The time at which the first read of the configuration began, in nanoseconds since the epoch."""
     writers: FileWriteDetector = field(default_factory=FileWriteDetector)
-    """The tracker of the files' writers. All reads share it, because it may know a writer only from earlier events."""
+    """The detector of configuration files that are still open for writing.
+
+    All reads share it, because it may know a writer only from earlier events.
+    """
     refusal: str = ""
-    """Why the launcher starts without the files; empty: it starts with them."""
+    """The reason why the launcher starts without the configuration files, or empty if it uses them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -64,12 +82,15 @@ class _PendingRead:
     give_up_at: float
     is_requested: bool
     is_from_files: bool
-    """Whether the read is of the files, and not of a configuration in the history."""
+    """Whether the configuration files are being read, instead of a configuration from the history."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _PostponedRead:
-    """A read that is repeated when a file is closed, or at a given time unless the files change before."""
+    """A configuration read that is put off because the files are still being edited.
+
+    It is repeated when a file is closed, or at a given time unless the files change before.
+    """
 
     pending_read: _PendingRead
     open_file: str | None = None
@@ -77,13 +98,15 @@ class _PostponedRead:
 
 
 class ConfigurationWatcher:
-    """Checks the files of a source from time to time. The specification of a cluster without a source never changes.
+    """Polls a cluster's configuration files for changes, and reads them in the background.
+
+    The specification of a cluster without a source never changes.
 
     It never waits for a reading: each has a descriptor, and a deadline.
     """
 
     def __init__(self, source: ConfigurationSource | None, print_line: Callable[[str], None]) -> None:
-        """Take the files as they are now.
+        """Start watching the configuration files, with their current state as the baseline.
 
         Args:
             source: the files; None: there are none.
@@ -93,43 +116,52 @@ class ConfigurationWatcher:
         self._print_line = print_line
         self._files = FileChangeDetector(source.files if source else ())
         self._patterns_in_force: tuple[str, ...] = ()
-        """The patterns of the last configuration that could be used."""
+        """The patterns of the additional files that the last usable configuration wants watched."""
         self._read_at_ns = source.read_at_ns if source else 0
         self.watch_patterns(source.watched_patterns if source else ())
         self._next_poll_at = time.monotonic() + FILE_POLL_INTERVAL_S if source else None
         self._pending_read: _PendingRead | None = None
         self._postponed_read: _PostponedRead | None = None
         self._removed_at: dict[str, float] = {}
-        """The time at which each file was first found missing, in monotonic seconds."""
+        """The time at which each configuration file was first found missing, in monotonic seconds."""
         self.refusal = source.refusal if source else ""
-        """Why the cluster does not use its files as they are; empty: it does."""
+        """The reason why the cluster does not use its current configuration files, or empty if it does."""
         if self.refusal:
             # Its cause may pass without a further change of the files, as that of an open file does.
             self._files.count_as_changed()
 
     @property
     def wake_at(self) -> float | None:
-        """When to call `has_changed` and `is_read_finished` next, in monotonic seconds; None: never."""
+        """The monotonic time of the next file poll or read timeout, or None if there is neither.
+
+        Call `has_changed` and `is_read_finished` at that time.
+        """
         times = (self._next_poll_at, self._pending_read.give_up_at if self._pending_read else None)
         return min((at for at in times if at is not None), default=None)
 
     @property
     def fds(self) -> tuple[int, ...]:
-        """The descriptors that are readable as soon as `is_read_finished` returns True."""
+        """The descriptors that become readable when the pending read of the configuration has finished."""
         return (self._pending_read.pending_spec.fileno(),) if self._pending_read else ()
 
     @property
     def leading_file(self) -> str | None:
-        """The first of the files as an absolute path, with its links; None: there are no files."""
+        """The absolute path of the first configuration file, or None if there are no files.
+
+        Symbolic links in it are not resolved.
+        """
         return None if self._source is None else str(self._source.files[0].absolute())
 
     def watch_patterns(self, patterns: tuple[str, ...]) -> None:
-        """Watch the further files of a configuration that has just been read."""
+        """Also watch the files that match these patterns, which come from the configuration just read."""
         self._patterns_in_force = patterns
         self._files.watch_patterns(patterns, read_at_ns=self._read_at_ns)
 
     def has_changed(self) -> bool:
-        """Check the files if it is time to; return whether they have changed. A postponed reading begins by itself."""
+        """Poll the configuration files if a poll is due, and return whether they have changed.
+
+        This also restarts a postponed read when its time has come.
+        """
         now = time.monotonic()
         if self._source is None or self._next_poll_at is None or now < self._next_poll_at:
             return False
@@ -144,7 +176,10 @@ class ConfigurationWatcher:
         return False
 
     def read_previous(self, configuration: Configuration) -> ClusterSpec | None:
-        """Read a configuration of the history, and wait for it; return None if it cannot be used, and tell the user."""
+        """Read a configuration from the history, blocking, and return its specification.
+
+        If it cannot be used, tell the user and return None.
+        """
         watch = ConfigurationWatcher(self._source, lambda _: None)
         if watch.begin_read("", configuration):
             select.select(watch.fds, [], [], READ_DEADLINE_S)
@@ -153,7 +188,9 @@ class ConfigurationWatcher:
         return spec
 
     def begin_read(self, why: str, previous: Configuration | None = None, *, is_requested: bool = True) -> bool:
-        """Begin to read the files, and give up an earlier reading, which is out of date; return whether it has begun.
+        """Start reading the configuration in the background, and return whether the read has started.
+
+        An earlier read is cancelled, because it is out of date.
 
         Args:
             why: the reason, for the user.
@@ -179,7 +216,9 @@ class ConfigurationWatcher:
         return True
 
     def mark_files_as_read(self) -> None:
-        """Cancel the current read, and report only changes from now on.
+        """Treat the configuration files as read, so that only later changes are reported.
+
+        This also cancels the current read.
 
         Otherwise the watch reports the same change later, and a second reading undoes what was scaled by hand since.
         """
@@ -188,13 +227,15 @@ class ConfigurationWatcher:
         self._read_at_ns = time.time_ns()
 
     def is_read_finished(self) -> bool:
-        """Return whether a reading has ended, or taken too long: then call `finish_read`."""
+        """Return whether the pending read has ended or timed out, so that `finish_read` must be called."""
         if self._pending_read is None:
             return False
         return bool(_select_readable(self.fds)) or time.monotonic() >= self._pending_read.give_up_at
 
     def finish_read(self, running: ClusterSpec | None) -> ClusterSpec | None:
-        """Return the new specification. Return None, and tell the user why, if the running cluster cannot use it.
+        """Finish the pending read, and return the new specification, or None if the cluster cannot use it.
+
+        In that case the user is told why.
 
         Args:
             running: the current specification; None: the cluster does not run yet.
@@ -229,7 +270,10 @@ class ConfigurationWatcher:
         return spec
 
     def _collect_result(self, reading: _PendingRead, running: ClusterSpec | None) -> tuple[ClusterSpec | None, str]:
-        """Return the specification, or None if the files are unfinished or wrong; and the line that announces it."""
+        """Return the specification that was read, and the log line that announces it.
+
+        The specification is None if the files are unfinished or wrong.
+        """
         try:
             spec = reading.pending_spec.wait_for_result()
         except ConfigError as error:
@@ -248,7 +292,9 @@ class ConfigurationWatcher:
     def _postpone_if_unfinished(
         self, reading: _PendingRead, read: Configuration | None, spec: ClusterSpec | None, running: ClusterSpec | None
     ) -> bool:
-        """Return whether the files are still being edited; if so, tell the user, and read them again later.
+        """Postpone the read if the configuration files are still being edited, and return whether they are.
+
+        The user is told about it.
 
         Args:
             reading: the read that has ended.
@@ -285,7 +331,7 @@ class ConfigurationWatcher:
         return True
 
     def cancel(self) -> None:
-        """Give up the current reading, or a postponed one."""
+        """Cancel the pending or postponed read of the configuration."""
         self._postponed_read = None
         if self._pending_read is not None:
             reading, self._pending_read = self._pending_read, None

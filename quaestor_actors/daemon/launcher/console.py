@@ -1,4 +1,4 @@
-"""The output of a launcher: lines for people, or JSON for log collectors."""
+"""Prints a launcher's log, as text lines for people or as JSON for log collectors."""
 
 from __future__ import annotations
 
@@ -48,33 +48,36 @@ class LogFormat(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConsoleLine:
-    """One line of the output."""
+    """One line of the launcher's log output."""
 
     subject: str = ""
-    """The member, actor or other subject; empty: there is no cluster yet."""
+    """The member, actor or other thing that the line is about, or empty if there is no cluster yet."""
     state: str = ""
     """The new state of the subject, if it has changed."""
     text: str
     level: int | None = None
-    """The log level; None: the state determines it."""
+    """The log level of the line, or None to derive it from the state."""
     facts: Mapping[str, object] = field(default_factory=dict)
-    """Further fields, only for JSON."""
+    """The additional fields that appear only in JSON output."""
 
 
 Console = Callable[[ConsoleLine], None]
-"""A function that prints a line. It ignores a closed terminal and a full disk, which must not end the launcher."""
+"""A function that prints one line of the launcher's log.
+
+It ignores a closed terminal and a full disk, which must not end the launcher.
+"""
 
 
 class TextConsole:
-    """A console that prints readable lines with the time."""
+    """A console that prints human-readable log lines with a timestamp."""
 
     def __init__(self, stream: TextIO) -> None:
-        """Print to this stream."""
+        """Create a console that prints to a stream."""
         self._stream = stream
 
     @property
     def terminal(self) -> TextIO | None:
-        """The terminal, on which progress can be drawn in place; None: the stream is no terminal."""
+        """The output stream if it is a terminal, on which progress can be redrawn in place, or else None."""
         return self._stream if self._stream.isatty() else None
 
     def __call__(self, line: ConsoleLine) -> None:
@@ -106,7 +109,7 @@ def create_console(log_format: LogFormat, stream: TextIO) -> Console:
 
 
 def log_errors_as_json(stream: TextIO) -> None:
-    """Also write logs, warnings and uncaught exceptions of this process as JSON objects."""
+    """Make this process write its log records, warnings and uncaught exceptions as JSON objects."""
     handler = _JsonHandler(stream)
     logging.basicConfig(handlers=[handler], level=logging.WARNING, force=True)
     warnings.showwarning = _log_warning

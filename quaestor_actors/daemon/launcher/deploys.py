@@ -1,4 +1,4 @@
-"""The launcher's part in a change: it reads, plans and records it, and commits or rolls back after the verdict.
+"""Reads, plans and records configuration changes in the launcher, and commits or rolls them back.
 
 This module knows neither sockets nor signals. The history is written before the root is told anything, so the next
 launcher finds the change on trial, or its verdict.
@@ -59,11 +59,14 @@ class DeployCallbacks:
     """The function that sends a message to the root, if there is one."""
     print_line: Callable[[str], None]
     prepare_spec: Callable[[], None]
-    """The function that is called when the specification has changed, before the root gets it."""
+    """The function that prepares the host for a changed specification, before the root gets it."""
     record_refusal: Callable[[str], None]
-    """The function that gets the reason why the files cannot be used; empty: they can."""
+    """The function that records why the configuration files cannot be used, or an empty text if they can."""
     on_reload_begun: Callable[[], None]
-    """The function that is called when a read begins. `SpecReloaded`, or `on_unchanged`, ends the reload."""
+    """The function that is called when a reload of the configuration begins.
+
+    `SpecReloaded`, or `on_unchanged`, ends the reload.
+    """
     on_unchanged: Callable[[], None]
 
 
@@ -74,7 +77,7 @@ def _build_rollback_request(entry: HistoryEntry, by: str) -> ChangeRequest:
 
 
 class DeployManager(EventSource):
-    """Holds the specification of a running cluster, and handles every way in which it changes."""
+    """Holds a running cluster's specification, and handles applies, rollbacks, canaries and scaling."""
 
     def __init__(
         self,
@@ -85,11 +88,14 @@ class DeployManager(EventSource):
         *,
         ports: PortOperations = machine_ports,
     ) -> None:
-        """Take the specification of the files; `choose_start_spec` decides whether the cluster starts with it."""
+        """Create the manager with the specification from the configuration files.
+
+        `choose_start_spec` decides whether the cluster starts with it.
+        """
         self.spec = spec
-        """The last specification that the cluster has accepted; it may be on trial."""
+        """The latest specification that the cluster has accepted, which may still be on trial."""
         self.running_spec = spec
-        """The specification that runs: `spec`, with everything that stays until the commit."""
+        """The specification that actually runs, which keeps what a change removes until it is committed."""
         self.removed_agents: tuple[AgentSpec, ...] = ()
         """The agents that are no longer configured."""
         self.changes = changes
@@ -98,7 +104,7 @@ class DeployManager(EventSource):
         self._callbacks = callbacks
         self._ports = ports
         self._change_request = ChangeRequest(by=find_user_name(), how=FILES_SAVED_ORIGIN)
-        """Who has requested the configuration that is being read, and how."""
+        """Who requested the configuration that is currently being read, and by what means."""
         self._members: dict[str, MemberView] = {}
         self._completed_agents: set[str] = set()
         self._reloads_sent = 0
@@ -107,29 +113,32 @@ class DeployManager(EventSource):
 
     @property
     def fds(self) -> tuple[int, ...]:
-        """The descriptors that are readable as soon as `apply_finished_reads` has something to do."""
+        """The descriptors that become readable when a background read of a configuration has finished."""
         return (*self.files.fds, *self._requested_changes.fds)
 
     @property
     def wake_at(self) -> float | None:
-        """The monotonic time of the next check of the files, or of the deadline of their read."""
+        """The monotonic time at which the configuration files are next polled, or their read times out."""
         return self.files.wake_at
 
     def handle_readable(self, _ready: Collection[int]) -> None:
-        """Use the configurations that have been read."""
+        """Apply the configurations whose background reads have finished."""
         self.apply_finished_reads()
 
     def tick(self) -> None:
-        """Give up reads that take too long, and begin to read the files if they have changed."""
+        """Cancel reads that have timed out, and start reading the configuration files if they have changed."""
         self.apply_finished_reads()
         self._check_files()
 
     def close(self) -> None:
-        """Cancel all reads."""
+        """Cancel all background reads of configurations."""
         self.stop()
 
     def choose_start_spec(self, running_agents: Collection[str]) -> None:
-        """Choose the specification to start with; `running_agents` are the agents of members that run already."""
+        """Choose the specification that the cluster starts with.
+
+        `running_agents` are the agents of members that run already.
+        """
         self.spec = self.changes.choose_start_spec(
             self.spec, self.files.read_previous, has_members=lambda: bool(running_agents)
         )
@@ -141,22 +150,25 @@ class DeployManager(EventSource):
                 self.removed_agents = tuple(agent for agent in removed_agents if agent.agent_type in unknown)
 
     def edit_specs(self, transform: Callable[[ClusterSpec], ClusterSpec]) -> None:
-        """Edit both specifications as the root has done, or as the next root has to find them."""
+        """Apply a transformation, such as scaling, to the current specification and to the rollback target.
+
+        This repeats what the root has done, or prepares them for the next root.
+        """
         self.changes.change = edit_previous_spec(self.changes.change, transform)
         self._set_spec(transform(self.spec))
 
     def reset_for_new_root(self) -> None:
-        """Forget what the last root has reported."""
+        """Forget the member and agent states that the previous root actor reported."""
         self._members, self._completed_agents, self._reloads_sent = {}, set(), 0
 
     def stop(self) -> None:
-        """Cancel all reads, and begin no further ones."""
+        """Cancel all reads of configurations, and refuse to start new ones."""
         self._is_stopping = True
         self.files.cancel()
         self._requested_changes.cancel_reads()
 
     def handle(self, message: object) -> None:
-        """Handle a message of the root; most are not about changes."""
+        """Handle a message from the root if it concerns configuration changes, and ignore it otherwise."""
         match message:
             case TreeChanged():
                 self._track_members(message)
@@ -188,7 +200,7 @@ class DeployManager(EventSource):
     # Reading configurations
 
     def _check_files(self) -> None:
-        """Begin to read the files if they have changed."""
+        """Start reading the configuration files if they have changed."""
         if self.files.has_changed():
             self.begin_read(
                 "the configuration changed",
@@ -196,7 +208,7 @@ class DeployManager(EventSource):
             )
 
     def begin_read(self, why: str, change_request: ChangeRequest, previous: Configuration | None = None) -> None:
-        """Begin to read the files, or a configuration of the history, for somebody who waits for no answer."""
+        """Start reading the files or a configuration from the history, for a change that needs no reply."""
         if self._is_stopping:
             return
         self._change_request = change_request
@@ -234,7 +246,7 @@ class DeployManager(EventSource):
                 assert_never(message.step)
 
     def _handle_configuration_request(self, wanted: ConfigurationWanted) -> None:
-        """Begin to read the configuration for a request of an operator on any host, who waits for the answer."""
+        """Start reading the configuration that an operator on any host has requested and awaits a reply for."""
         request = wanted.request
         change_request, previous = (
             ChangeRequest(by=request.by, how="apply", canary=try_parse_canary(request.canary)),
@@ -254,7 +266,7 @@ class DeployManager(EventSource):
             self._send_reply(wanted, refusal=str(error))
 
     def apply_finished_reads(self) -> None:
-        """Use the configurations that have been read, and answer those who wait."""
+        """Apply the configurations whose reads have finished, and reply to the operators who wait for them."""
         if self._is_stopping:
             return
         if self.files.is_read_finished():
@@ -301,7 +313,7 @@ class DeployManager(EventSource):
 
     @property
     def _latest_number(self) -> int:
-        """The number of the last configuration; 0: the cluster has no files."""
+        """The history number of the latest configuration, or 0 if the cluster has no configuration files."""
         return 0 if (view := self.changes.view) is None else view.number
 
     @property
@@ -318,7 +330,7 @@ class DeployManager(EventSource):
     def _apply_read_spec(
         self, spec: ClusterSpec, change_request: ChangeRequest, planned: PlannedChange | None = None
     ) -> None:
-        """Use a new specification, unless the cluster refuses it, or it has to wait for an operator."""
+        """Apply a newly read specification, unless it is refused or has to wait for an operator."""
         spec = plan.with_previous_order(self.spec, spec)
         if spec.origin is not None and not change_request.is_rollback:
             self.files.watch_patterns(spec.origin.watched)
@@ -345,7 +357,10 @@ class DeployManager(EventSource):
             self._send_reload(planned.plan)
 
     def _apply_decision(self, decide: Callable[[], ClusterSpec | None]) -> None:
-        """Record a verdict or a decision; `decide` returns the specification to roll back to, if any."""
+        """Carry out a trial's verdict or an operator's promote or abort, and inform the root.
+
+        `decide` records the decision, and returns the specification to roll back to, if any.
+        """
         before, differed = self.changes.change, self.changes.difference_reason
         back = decide()
         if self.changes.difference_reason not in {"", differed}:

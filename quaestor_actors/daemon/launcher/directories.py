@@ -1,4 +1,4 @@
-"""The directories of one launcher."""
+"""Finds and creates the runtime and log directories of one launcher."""
 
 from __future__ import annotations
 
@@ -14,26 +14,31 @@ from quaestor_actors.util.bounded import UnresponsiveError
 
 
 class LauncherDirectories:
-    """The places to which the launcher of one cluster writes, as its environment names them."""
+    """The directories to which a cluster's launcher writes, as its environment variables determine them."""
 
     def __init__(self, environ: Mapping[str, str], cluster: str) -> None:
-        """Find the places; nothing is created yet."""
+        """Work out the paths of the directories without creating them."""
         base = runtime_directory.find_base_directory(environ)
         self.runtime = base / cluster
         self.agents = self.runtime / "agents"
-        """The directory of the supervisors' state files, which the environment tags of members name."""
+        """The directory of the agent supervisors' state files.
+
+        The environment tags of members contain its path.
+        """
         self.required = (base, self.runtime, self.agents)
-        """The directories without which the cluster cannot start, each after its parent."""
+        """The directories that must exist for the cluster to start, with parents before their children."""
         self.logs = runtime_directory.find_default_log_directory(environ, cluster)
         self.system_log = self.logs / f"system{environ.get('QUAESTOR_LOGFILE_SUFFIX', '')}.log"
         self.persistent: Path | None = kept_secrets.find_persistent_directory(environ, self.logs)
-        """The directory that keeps secrets over a boot; None: there is none."""
+        """The directory that keeps secrets across a reboot, or None if there is none."""
         self._cluster = cluster
         self._other_runtimes = [each / cluster for each in runtime_directory.list_other_base_directories(environ)]
-        """The runtime directories that this cluster has in other environments of the same user."""
+        """The runtime directories that this cluster would have in the same user's other environments."""
 
     def create(self) -> None:
-        """Create the directories. The cluster also starts if the disk of its logs does not answer.
+        """Create the runtime and log directories.
+
+        The cluster also starts if the disk of its logs does not answer.
 
         Raises:
             ConflictError: another launcher runs this cluster in another runtime directory.

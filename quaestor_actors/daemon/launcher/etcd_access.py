@@ -1,4 +1,7 @@
-"""Gives the users of agents what their groups need from the cluster: see `adapters.records.store_access`."""
+"""Hands out etcd credentials to members that run as another Unix user, so that they can join groups.
+
+See `adapters.records.store_access`.
+"""
 
 from __future__ import annotations
 
@@ -23,10 +26,13 @@ from quaestor_actors.util.secret_file import UNCHECKED_RULES, describe_failure, 
 
 
 class EtcdAccessServer(EventSource):
-    """The launcher's socket that hands out etcd credentials. It is open only while root runs an agent with `user`."""
+    """The launcher's socket that hands out etcd credentials to members that run as another Unix user.
+
+    It is open only while root runs an agent with `user`.
+    """
 
     def __init__(self, directory: Path, environ: Mapping[str, str], print_line: Callable[[str], None]) -> None:
-        """Store the arguments; the socket is not opened yet.
+        """Create the server without opening its socket.
 
         Args:
             directory: the cluster's runtime directory.
@@ -34,7 +40,7 @@ class EtcdAccessServer(EventSource):
             print_line: gets a line for the log.
         """
         self.cookie = b""
-        """The cluster's cookie. Users get a certificate that it has signed."""
+        """The cluster's cookie, which signs the certificate that is handed out to members."""
         self._directory = directory
         self._environ = environ
         self._print_line = print_line
@@ -53,13 +59,13 @@ class EtcdAccessServer(EventSource):
         return () if self._listener is None else (self._listener.fileno(),)
 
     def configure(self, spec: ClusterSpec, agents: Iterable[AgentSpec]) -> None:
-        """Answer with the etcd of this specification from now on, to the users of these agents."""
+        """Set which etcd's credentials are handed out, and the agents whose Unix users may get them."""
         self._spec, self._known_uids = spec, set()
         self._agents = tuple(agent for agent in agents if agent.user is not None and os.geteuid() == 0)
         self.ensure_listening()
 
     def ensure_listening(self) -> None:
-        """Listen if that is needed, also after a failure."""
+        """Open the socket if an agent needs it and it is not open, or close it if no agent needs it."""
         if not self._agents:
             self.close()
         elif self._listener is None:
@@ -81,7 +87,7 @@ class EtcdAccessServer(EventSource):
         self.ensure_listening()
 
     def handle_readable(self, ready: Iterable[int]) -> None:
-        """Answer one process, if one asks."""
+        """Send the etcd credentials or a refusal to a process that has connected, if there is one."""
         if self._listener is None or self._listener.fileno() not in ready:
             return
         # The process that gets no answer reports that itself.

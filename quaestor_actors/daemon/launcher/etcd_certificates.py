@@ -1,4 +1,4 @@
-"""Gives this host the certificates for the etcd of `clusterConfig.etcd`, before an actor needs them."""
+"""Writes this host's certificates for the etcd of `clusterConfig.etcd`, before an actor needs them."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ from quaestor_actors.util.paths import require_responsive
 
 
 def write_etcd_certificates(spec: ClusterSpec, runtime_directory: Path) -> str:
-    """Write the certificates if the cluster has such an etcd; return an error message, or an empty text."""
+    """Write the certificates for the cluster's own etcd, if it has one, and return any error message.
+
+    The result is empty if there was no error.
+    """
     agent = find_etcd_agent(spec)
     if agent is None or (directory := find_cookie_directory(agent)) is None:
         return ""

@@ -1,4 +1,4 @@
-"""The interface of the parts of a launcher that have descriptors or timers."""
+"""The base class of the launcher's components that its event loop calls for descriptors or timers."""
 
 from __future__ import annotations
 
@@ -6,7 +6,10 @@ from collections.abc import Collection
 
 
 class EventSource:
-    """A part that the launcher's loop wakes. By default it has neither descriptors nor timers, and does nothing."""
+    """A component that the launcher's event loop calls when its descriptors are readable or a timer is due.
+
+    By default it has neither descriptors nor timers, and does nothing.
+    """
 
     @property
     def fds(self) -> tuple[int, ...]:
@@ -15,14 +18,20 @@ class EventSource:
 
     @property
     def wake_at(self) -> float | None:
-        """The monotonic time at which `tick` is due; None: the part has no timer."""
+        """The monotonic time at which `tick` must be called next, or None if the component has no timer."""
         return None
 
     def handle_readable(self, ready: Collection[int], /) -> None:
-        """Handle the descriptors that are readable; some or all of them may belong to other parts."""
+        """Handle this component's descriptors among those that are readable.
+
+        Some or all of them may belong to other components.
+        """
 
     def tick(self) -> None:
-        """Do what is due. The timer of any part causes this call, about once a second or more often."""
+        """Do this component's periodic work.
+
+        The timer of any component causes this call, about once a second or more often.
+        """
 
     def close(self) -> None:
-        """Release what the part holds, because the launcher exits."""
+        """Release the component's resources when the launcher exits."""

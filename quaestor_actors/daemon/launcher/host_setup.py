@@ -1,4 +1,4 @@
-"""What a launcher sets up on its host: before its first tree, for each specification, and after its last tree."""
+"""Prepares the host for a cluster at launch and for each new specification, and cleans up afterwards."""
 
 from __future__ import annotations
 
@@ -36,14 +36,20 @@ from quaestor_actors.transport.cookie import is_torn
 from quaestor_actors.transport.host_endpoint import COOKIE_FILE_NAME, build_host_endpoint
 
 LEFTOVER_DEADLINE_S = 10.0
-"""The time in which the balancer of a killed launcher releases its port, also on a very busy machine."""
+"""The seconds to wait for the balancer of a killed launcher to release its port.
+
+That is enough even on a very busy machine.
+"""
 
 
 class HostSetup:
-    """The directories, state files, cookie and limits that the trees of one cluster need on this host."""
+    """Sets up the directories, state files, cookie and resource limits that a cluster needs on this host."""
 
     def __init__(self, spec: ClusterSpec, environ: Mapping[str, str], print_line: Callable[[str], None]) -> None:
-        """Take the cluster, the launcher's environment, and a function that gets lines for the user."""
+        """Create the setup for a cluster, without changing anything on the host yet.
+
+        `environ` is the launcher's environment, and `print_line` gets lines for the user.
+        """
         self.endpoint = build_host_endpoint(spec)
         self.directories = directories = LauncherDirectories(environ, spec.name)
         self.files = RuntimeFiles(
@@ -57,14 +63,16 @@ class HostSetup:
         self._print_line = print_line
 
     def hide_service_manager(self) -> None:
-        """Keep members and actors from notifying the launcher's service manager."""
+        """Remove systemd's notification variables, so that members and actors cannot notify systemd."""
         for name in systemd.NOTIFY_VARIABLES:
             self.member_environ.pop(name, None)
             # Actors inherit this process's own environment, and run commands that check members.
             os.environ.pop(name, None)
 
     def lock_cluster(self, cluster: str) -> None:
-        """Create the directories, and take the cluster's lock; `files.close` releases it.
+        """Create the cluster's directories, and acquire the lock that keeps a second launcher out.
+
+        `RuntimeFiles.close` releases it.
 
         Raises:
             ConflictError: another launcher runs this cluster.
@@ -73,7 +81,7 @@ class HostSetup:
         self.files.acquire_lock(cluster)
 
     def prepare_launch(self, deploys: DeployManager) -> None:
-        """Choose the specification to start with, and take over from a launcher that was killed.
+        """Choose the specification to start with, and clean up after a previous launcher that was killed.
 
         Raises:
             ConflictError: a port of the cluster is taken.
@@ -111,7 +119,10 @@ class HostSetup:
         )
 
     def _take_over(self, spec: ClusterSpec, removed_agents: tuple[AgentSpec, ...]) -> None:
-        """Become the subreaper, deal with what an earlier launcher has left, and check that the ports are free."""
+        """Clean up what a previous launcher has left, and check that the cluster's ports are free.
+
+        This process also becomes the subreaper of orphans.
+        """
         adopt_orphans()
         timeout_s = LEFTOVER_DEADLINE_S if self._kill_leftover_system() else 0.0
         configured = {each.agent_type for each in (*spec.agents, *removed_agents)}
@@ -121,7 +132,7 @@ class HostSetup:
         check_ports(spec, self.endpoint, timeout_s)
 
     def _kill_leftover_system(self) -> bool:
-        """End the actor system that a killed launcher left behind; return whether there was one."""
+        """Kill the actor system that a killed launcher left behind, and return whether there was one."""
         runtime = self.directories.runtime
         process = runtime_directory.find_running_admin(runtime)
         leftover = None if process is None else processes.watch(process)
@@ -137,7 +148,10 @@ class HostSetup:
         return True
 
     def prepare_spec(self, deploys: DeployManager) -> None:
-        """Prepare for the running specification, and write the state files that commands and the next launcher need."""
+        """Prepare the host's limits and certificates for the running specification, and write the state files.
+
+        Commands and the next launcher need those files.
+        """
         spec = deploys.running_spec
         self._limits.prepare(spec)
         if error := write_etcd_certificates(spec, self.directories.runtime):
@@ -151,11 +165,14 @@ class HostSetup:
         )
 
     def record_refusal(self, reason: str) -> None:
-        """Write for commands why the configuration files cannot be used; empty: they can."""
+        """Write the reason why the configuration files cannot be used to a file that commands read.
+
+        An empty reason means that they can be used.
+        """
         self.files.add(refused_configuration.REFUSAL_FILE_NAME, reason.encode(errors="replace"))
 
     def clean_up(self, deploys: DeployManager) -> bool:
-        """End the members that must end with the cluster and that the tree has left; return whether all have ended."""
+        """End the leftover members that must stop with the cluster, and return whether all of them have ended."""
         spec = deploys.running_spec
         self.files.remove(scale_file.FILE_NAME)
         self.files.remove(runtime_directory.LOGS_ERROR_NAME)

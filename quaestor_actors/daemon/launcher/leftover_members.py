@@ -1,4 +1,7 @@
-"""Live members that no agent keeps: the tree did not end them, or the configuration no longer has their agent."""
+"""Finds and stops members that still run although no supervisor manages them.
+
+Either the tree did not end them, or the configuration no longer has their agent.
+"""
 
 from __future__ import annotations
 
@@ -22,19 +25,24 @@ from quaestor_actors.daemon.launcher.stop_file import StopRecord
 from quaestor_actors.transport.running_clusters import is_alive
 
 STOP_TIMEOUT_S = 5.0
-"""The time from the stop signal to SIGKILL. It is short, because the tree has already waited for its members."""
+"""The seconds between a leftover member's stop signal and SIGKILL.
+
+It is short, because the tree has already waited for its members.
+"""
 
 KILL_TIMEOUT_S = 2.0
 
 ORPHAN_TIMEOUT_S = 3.0
-"""The time that the orphans of members get to end; as much as an agent gives them."""
+"""The seconds that the orphans of members get to exit before SIGKILL, the same as under a supervisor."""
 
 POLL_INTERVAL_S = 0.25
 SPARE_DESCRIPTORS = 100
 
 
 def end_members_after_tree(spec: ClusterSpec, agents_directory: Path, *, print_line: Callable[[str], None]) -> bool:
-    """End the live members that `clusterShutdownAction: Kill` names; return whether one of them still lives.
+    """Stop the leftover members that must end with the cluster, and return whether any is still alive.
+
+    These are the members of agents with `clusterShutdownAction: Kill`.
 
     Args:
         spec: the specification of the cluster.
@@ -58,7 +66,7 @@ def end_members_after_tree(spec: ClusterSpec, agents_directory: Path, *, print_l
 
 
 def select_ending_with_cluster(directory: Path, members: Mapping[int, str]) -> dict[int, str]:
-    """Return those members, by pid, that `clusterShutdownAction: Kill` names."""
+    """Select the members whose agent has `clusterShutdownAction: Kill`, and return their names by pid."""
     records = stop_file.read_stop_records(directory)
     return {
         pid: name
@@ -70,7 +78,7 @@ def select_ending_with_cluster(directory: Path, members: Mapping[int, str]) -> d
 def end_unsupervised_members(
     directory: Path, members: Mapping[int, str], *, force: bool, on_waiting: Callable[[Sequence[str], float], None]
 ) -> dict[int, str]:
-    """End members that no cluster keeps, with everything that they have started; return those that cannot be ended.
+    """Stop members whose cluster is not running, with their child processes, and return the survivors.
 
     They end as their cluster would end them: an agent before those that it depends on, by its own signal and deadline.
 
@@ -113,7 +121,7 @@ def end_unsupervised_members(
 def _wait_and_kill_at_deadlines(
     due: Mapping[_LeftoverMember, float], on_waiting: Callable[[Sequence[str], float], None]
 ) -> list[_LeftoverMember]:
-    """Wait for members that have got their signal, and kill each at its deadline; return those that still live."""
+    """Wait for signalled members to exit, kill each one at its deadline, and return the survivors."""
     left, killed = dict(due), set[_LeftoverMember]()
     while left:
         now = time.monotonic()
@@ -137,7 +145,7 @@ def _wait_and_kill_at_deadlines(
 
 
 def _end_orphans(directory: Path, members: Container[str]) -> None:
-    """End the orphans that these ended members had started in separate sessions."""
+    """End the orphaned processes that the given members had started in separate sessions."""
     found = processes.find_remains(f"{directory}/agents/")
     orphans = [
         _LeftoverMember(name=name, watched_process=watched_process)
@@ -153,7 +161,7 @@ def _end_orphans(directory: Path, members: Container[str]) -> None:
 
 
 def find_live_members(agents_directory: Path) -> dict[int, str]:
-    """Return the names of all live members of a cluster by pid, in the order of their names."""
+    """Return the names of all live members of a cluster by pid, sorted by name."""
     found = {
         process: parse_agent_and_member(tag)[1]
         for process, tag in processes.find_tagged(f"{agents_directory}/").items()
@@ -162,7 +170,7 @@ def find_live_members(agents_directory: Path) -> dict[int, str]:
 
 
 def find_unconfigured_members(agents: Container[str], agents_directory: Path) -> dict[str, int]:
-    """Return the pids of live members, by name, whose agent is not among the given ones.
+    """Return the pids of the live members whose agent is no longer configured, by member name.
 
     The agent was removed from the configuration while no launcher ran.
     """
@@ -185,7 +193,7 @@ class _LeftoverMember:
 
 
 def _watch_agent_members(agents: Container[str], agents_directory: Path) -> list[_LeftoverMember]:
-    """Return the live members of some agents."""
+    """Find the live members of the given agents, and open a pidfd on each."""
     found = []
     for process, tag in processes.find_tagged(f"{agents_directory}/").items():
         agent, name = parse_agent_and_member(tag)
@@ -199,7 +207,10 @@ def _format_members(members: Iterable[_LeftoverMember]) -> str:
 
 
 def _wait_for_exits(members: Iterable[_LeftoverMember], timeout_s: float) -> list[_LeftoverMember]:
-    """Wait until all members have ended, or the time is over; return the live ones, and forget the others."""
+    """Wait until all given members have exited or the timeout passes, and return those still alive.
+
+    The pidfds of the others are closed.
+    """
     give_up_at = time.monotonic() + timeout_s
     living = []
     for each in members:

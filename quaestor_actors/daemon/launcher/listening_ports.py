@@ -1,4 +1,4 @@
-"""A check of the ports that a cluster will listen on, before it starts anything."""
+"""Checks that the ports on which a cluster will listen are free, before anything is started."""
 
 from __future__ import annotations
 
@@ -13,11 +13,13 @@ from quaestor_actors.transport.host_endpoint import HostEndpoint
 from quaestor_actors.util import ports
 
 PORT_RELEASE_TIMEOUT_S = 1.0
-"""The time for which a balancer may still hold a port that it has just given up."""
+"""The seconds to wait for a balancer to release a port that it has just stopped using."""
 
 
 def check_ports(spec: ClusterSpec, endpoint: HostEndpoint, timeout_s: float) -> None:
-    """Check that the ports of the actors, of the balancer, of xds and dns, of the metrics and of the API are free.
+    """Check that all ports on which the cluster will listen are free.
+
+    These are the ports of the actors, the balancer, xds, dns, the metrics and the API.
 
     Args:
         spec: the specification of the cluster.
@@ -38,7 +40,9 @@ def check_ports(spec: ClusterSpec, endpoint: HostEndpoint, timeout_s: float) -> 
 
 
 def check_new_ports(running: ClusterSpec, spec: ClusterSpec) -> None:
-    """Check the ports that a balancer gets by a change: without one of them, it could not start again.
+    """Check that the ports which a configuration change newly gives the balancer are available.
+
+    Without one of them, the balancer could not start again.
 
     Args:
         running: the current specification.
@@ -69,7 +73,7 @@ def _check_port(owner: str, host: str, port: int, timeout_s: float) -> None:
 
 
 def _iter_balancer_ports(balancer: BalancerSpec | None) -> Iterator[tuple[str, str, int]]:
-    """Yield the owner, host and number of each port on which a balancer listens."""
+    """Yield a label, the host and the number of each port on which a balancer listens."""
     if balancer is None:
         return
     yield "the balancer's", balancer.host_name, balancer.port
@@ -89,7 +93,7 @@ def _needs_more_rights(host: str, port: int) -> bool:
 
 
 def _check_admin_port(endpoint: HostEndpoint, port: int, timeout_s: float) -> None:
-    """Check that the actor system can listen where the other hosts expect it."""
+    """Check that the actor system can listen at the address and port where the other hosts expect it."""
     address = endpoint.interface.address
     try:
         ports.try_to_bind(socket.AF_INET, address, 0)
@@ -108,7 +112,10 @@ def _check_admin_port(endpoint: HostEndpoint, port: int, timeout_s: float) -> No
 
 
 def _wait_until_free(host: str, port: int, timeout_s: float) -> bool:
-    """Return whether a port is free, or becomes free in time: the actors of a killed tree need a moment to end."""
+    """Wait until a port is free, and return whether that happened before the timeout.
+
+    The actors of a killed tree need a moment to end.
+    """
     give_up_at = time.monotonic() + timeout_s
     while ports.is_taken(host, port):
         if time.monotonic() >= give_up_at:

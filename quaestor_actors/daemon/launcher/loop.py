@@ -1,4 +1,4 @@
-"""The launcher's loop: starts the actor system and the root actor, and keeps both running until it is told to stop.
+"""The launcher's main loop, which keeps the actor system and the root actor running until stopped.
 
 It is no actor. It holds the cluster's lock, and is the subreaper of all processes that it started. It sleeps until a
 signal or a message comes, or one of the two processes ends. It replaces both when one ends unexpectedly or does not
@@ -32,14 +32,17 @@ from quaestor_actors.transport.actor_system import ReadyFds
 
 
 class TreeEnd(StrEnum):
-    """Why a tree ended."""
+    """The reason why a run of the actor tree ended, either an orderly stop or a failure."""
 
     STOPPED = "stopped"
     LOST = "lost"
 
 
 class LauncherLoop:
-    """Runs one cluster until SIGTERM or SIGINT; `run` blocks and returns the exit code."""
+    """The launcher's main loop, which runs one cluster until SIGTERM or SIGINT.
+
+    `run` blocks and returns the exit code.
+    """
 
     def __init__(
         self,
@@ -50,7 +53,7 @@ class LauncherLoop:
         source: ConfigurationSource | None = None,
         command_socket: CommandSocket | None = None,
     ) -> None:
-        """Put the parts of the launcher together.
+        """Create the launcher's components and connect them to each other.
 
         Args:
             spec: the specification of the cluster.
@@ -87,10 +90,15 @@ class LauncherLoop:
             *(host.files, self._command_socket, host.etcd_access),
             *(changes, trees, manager, deploys, self._stop_state),
         )
-        """The parts with descriptors or timers. They are woken in this order, and closed in the reverse one."""
+        """The launcher's components that have descriptors or timers.
+
+        They are woken in this order, and closed in the reverse one.
+        """
 
     def run(self) -> int:
-        """Run the cluster; return 0 after an orderly stop, 1 if it ended by itself or not all of it stopped in time.
+        """Run the cluster until it stops, and return the launcher's exit code.
+
+        The code is 0 after an orderly stop, and 1 if the cluster ended by itself or not all of it stopped in time.
 
         Raises:
             ConflictError: another launcher runs this cluster.
@@ -125,7 +133,7 @@ class LauncherLoop:
             return TreeEnd.LOST
 
     def _handle_events(self, run: TreeRun, watch: TreeWatch, pipe: SignalPipe) -> TreeEnd:
-        """Sleep and handle events, until the tree has stopped, or must be replaced."""
+        """Handle events until the actor tree has stopped or must be replaced, and return which happened."""
         while True:
             match watch.wait_for_event(self._sources, signal_fd=pipe.fd):
                 case TreeLost() as loss:

@@ -1,4 +1,4 @@
-"""Prepares the launcher's control group for members with limits, and reports each limit that they will not have.
+"""Sets up cgroups so that members can have CPU and memory limits, and warns of limits it cannot set.
 
     the group in which the launcher was started     has no processes, and gives its controllers to its children
     ├─ quaestor-launcher                            launcher, actors, and members without limits
@@ -27,23 +27,35 @@ from quaestor_actors.core.member.limits import LAUNCHER_GROUP, CgroupController
 from quaestor_actors.core.spec import ClusterSpec
 
 MAX_MOVE_ATTEMPTS = 20
-"""The maximum number of passes over the group's processes: one that is not moved yet may start another."""
+"""The maximum number of passes in which the cluster's processes are moved to the launcher's cgroup.
+
+A process that is not moved yet may start another.
+"""
 
 
 class MemberLimits:
-    """The launcher's part in the limits of members. Supervisors make the groups of the members themselves."""
+    """Prepares the launcher's cgroup so that members can be given CPU and memory limits.
+
+    Supervisors create the cgroups of the members themselves.
+    """
 
     def __init__(self, agents_directory: Path, print_line: Callable[[str], None]) -> None:
-        """Store the directory that the members' tags name, and a function that prints lines for the user."""
+        """Create the object without changing any cgroup.
+
+        `agents_directory` is the directory that the members' tags name, and `print_line` prints lines for the user.
+        """
         self._agents_directory = agents_directory
         self._print_line = print_line
         self._enabled_controllers: set[CgroupController] = set()
         self._printed_lines: list[str] = []
-        """The lines printed for the last specification, which are not repeated for the next one."""
+        """The warnings that were printed for the last specification, and are not repeated for the next one."""
         self._has_prepared_once = False
 
     def prepare(self, spec: ClusterSpec) -> None:
-        """Make the limits of a specification possible; call it before supervisors get that specification."""
+        """Enable the cgroup controllers that a specification's resource limits need.
+
+        Call this before supervisors get that specification.
+        """
         is_needed = any(controller not in self._enabled_controllers for _, controller in list_configured_limits(spec))
         lines = list(self._set_up_control_groups(spec)) if is_needed else []
         for line in lines:
@@ -74,7 +86,7 @@ class MemberLimits:
             yield from map(str, limit_rights.find_missing_limits(spec, rights, self._agents_directory))
 
     def _enable_controllers(self, home: Path, controllers: Collection[CgroupController]) -> Iterator[str]:
-        """Give the controllers to the groups of members, and put the limits of those that exist back in force."""
+        """Enable controllers for the members' cgroups, and reapply the limits of the cgroups that exist."""
         file = home / "cgroup.subtree_control"
         new = [each for each in controllers if each not in control_groups.read_words(file)]
         if new:
@@ -96,7 +108,9 @@ class MemberLimits:
             )
 
     def clean_up(self) -> None:
-        """Remove empty groups, and let systemd start the next launcher; call it after the last tree has ended.
+        """Remove empty member cgroups, and disable the controllers so that systemd can restart the launcher.
+
+        Call this after the last tree has ended.
 
         systemd starts a service's process in the service's own group. The kernel refuses that while this group gives
         controllers to children, and members that continue to run keep the group alive. `DelegateSubgroup=` is no way
@@ -125,7 +139,7 @@ class MemberLimits:
 
 
 def _move_to_launcher_group(home: Path, list_own_processes: Callable[[], Collection[int]]) -> None:
-    """Move the cluster's processes from a group into the launcher's group below it.
+    """Move the cluster's processes from a cgroup into the launcher's child cgroup.
 
     Raises:
         OSError: the kernel refuses it.

@@ -1,4 +1,4 @@
-"""The lines that a launcher prints about what happens to its cluster."""
+"""Prints the launcher's log lines about what happens in its cluster."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class Narrator:
     """Prints a line for each change of a cluster that matters to its operator."""
 
     def __init__(self, spec: ClusterSpec, console: Console) -> None:
-        """Print the changes of this cluster to this console."""
+        """Create a narrator that prints a cluster's changes to a console."""
         self._console = console
         self._terminal = console.terminal if isinstance(console, TextConsole) else None
         self._name = spec.name
@@ -43,14 +43,14 @@ class Narrator:
         self._agents: dict[str, AgentView] = {}
         self._members: dict[str, MemberView] = {}
         self._shows_progress = False
-        """Whether the terminal's last line is a line of progress, which the next output replaces."""
+        """Whether the terminal's last line is a progress line, which the next output replaces."""
 
     def say(self, text: str) -> None:
         """Print a line about the cluster as a whole."""
         self._print(EventKind.CLUSTER, self._name, "", text)
 
     def changed(self, change: TreeChanged) -> None:
-        """Print a change, without the parts on which an operator cannot act."""
+        """Print the changes of members, agents and actors that matter to an operator."""
         for agent in change.agents:
             self._agents[agent.agent] = agent
             self._print_agent(agent)
@@ -73,7 +73,7 @@ class Narrator:
         self._report_when_all_serve()
 
     def reloaded(self, spec: ClusterSpec, plan: ChangePlan) -> None:
-        """Print the actions of a new configuration."""
+        """Print what a newly loaded configuration changes, or why it was refused."""
         self._expected_members = _list_member_names(spec)
         if plan.refusal is not None:
             refused = f"{plan.refusal}; everything continues as before"
@@ -85,7 +85,10 @@ class Narrator:
             self._print(EventKind.CONFIGURATION, spec.name, "", str(action), action=action.verb, subject=action.subject)
 
     def waiting(self, left_s: float) -> None:
-        """Show on a terminal which members delay the stop of the cluster; elsewhere the lines for changes suffice."""
+        """Show in a terminal's progress line which members are delaying the cluster's stop.
+
+        Without a terminal, the lines for changes suffice.
+        """
         if self._terminal is None:
             return
         # Only a stop on a terminal needs these modules, and each actor would carry them.
@@ -103,7 +106,7 @@ class Narrator:
         self._replace_progress(truncate(escape_unprintable(text), shutil.get_terminal_size().columns - 1))
 
     def _replace_progress(self, text: str) -> None:
-        """Replace the line of progress on the terminal; an empty text removes it."""
+        """Replace the progress line on the terminal, or remove it if the text is empty."""
         if self._terminal is None or not (text or self._shows_progress):
             return
         self._shows_progress = bool(text)

@@ -1,4 +1,4 @@
-"""Configuration changes that an operator requests from any host: each is read first, and then put on trial."""
+"""Reads the configurations that operators on any host request, before they are put on trial."""
 
 from __future__ import annotations
 
@@ -25,19 +25,22 @@ from quaestor_actors.util.directory_names import read_symlinks
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LoadedRequest:
-    """A request whose configuration has been read."""
+    """An operator's configuration request, with the specification that was read for it or the error."""
 
     request_message: ConfigurationWanted
     change_request: ChangeRequest
     spec: ClusterSpec | None = None
-    """The specification that was read; None if it cannot be used."""
+    """The specification that was read, or None if the configuration cannot be used."""
     refusal: str = ""
     """The readable reason why the configuration cannot be used."""
     files: Mapping[Path, bytes] = field(default_factory=dict)
-    """The contents of the files that have come from another host, by path."""
+    """The contents of the configuration files that were received from another host, by path."""
 
     def write_files(self) -> str:
-        """Write the files from the other host; return an error if that fails, else an empty text."""
+        """Write the configuration files received from another host, and return any error message.
+
+        The result is empty if there was no error.
+        """
         try:
             if self.files:
                 bounded.write_with_timeout(
@@ -54,11 +57,14 @@ class _PendingRequestRead:
     change_request: ChangeRequest
     watch: ConfigurationWatcher
     files: Mapping[Path, bytes] = field(default_factory=dict)
-    """The files to write if the configuration can be used."""
+    """The received configuration files, which are written if the configuration turns out to be usable."""
 
 
 class RequestedChanges:
-    """The requests whose configurations are being read. Each is read separately, so none disturbs another."""
+    """Reads the configurations that operators have requested, in the background.
+
+    Each is read separately, so none disturbs another.
+    """
 
     def __init__(self, source: ConfigurationSource | None, print_line: Callable[[str], None]) -> None:
         """Create the object without any requests.
@@ -73,13 +79,13 @@ class RequestedChanges:
 
     @property
     def fds(self) -> tuple[int, ...]:
-        """The descriptors that are readable as soon as `collect_loaded_requests` has a request."""
+        """The descriptors that become readable when the read of a requested configuration has finished."""
         return tuple(fd for reading in self._pending_reads for fd in reading.watch.fds)
 
     def begin_read(
         self, request_message: ConfigurationWanted, change_request: ChangeRequest, previous: Configuration | None
     ) -> None:
-        """Begin to read the configuration of a request.
+        """Start reading the configuration that an operator's request asks for.
 
         Args:
             request_message: the request.
@@ -108,7 +114,7 @@ class RequestedChanges:
         )
 
     def collect_loaded_requests(self, get_running_spec: Callable[[], ClusterSpec]) -> Iterator[LoadedRequest]:
-        """Yield the requests whose configurations have been read.
+        """Yield the operators' requests whose configurations have finished being read.
 
         Args:
             get_running_spec: returns the current specification, which each request may change.
@@ -136,7 +142,9 @@ class RequestedChanges:
 
 
 def _merge_carried_files(carried: tuple[tuple[str, bytes], ...], own: tuple[Path, ...]) -> dict[Path, bytes]:
-    """Return the contents of this host's files after the carried ones have been written, the leading file first.
+    """Merge the configuration files received from another host with this host's own, and return them all.
+
+    The result has the contents by path, with the main file first. Nothing is written.
 
     Args:
         carried: the files from another host, by name; none: the result is empty.
@@ -168,7 +176,10 @@ def _merge_carried_files(carried: tuple[tuple[str, bytes], ...], own: tuple[Path
 
 
 def _check_carried_files(placed: Mapping[Path, bytes], read: Configuration) -> str:
-    """Return an error if the files give this host another configuration than the sender has, else an empty text."""
+    """Return an error if the received files give this host another configuration than the sender has.
+
+    Otherwise the result is empty.
+    """
     for name, path in read.paths_by_name.items():
         if name != path and Path(path) not in placed:
             # It may have the agents that somebody needs here, so only a person removes it.
@@ -188,4 +199,4 @@ _TRANSFERABLE_FILES = (CLUSTER_FILE, LOAD_BALANCER_FILE)
 
 
 def _discard_line(_line: str) -> None:
-    """Discard a line for the user, because a plan changes nothing."""
+    """Discard a log line, for requests that only ask for a plan and so change nothing."""

@@ -1,4 +1,4 @@
-"""Detects whether the root actor or the administrator has ended, or hangs: the launcher pings them.
+"""Detects that the root actor or the actor system's administrator has ended or hangs, by pinging them.
 
 `core.tree.root_liveness` decides whether one hangs.
 """
@@ -21,10 +21,10 @@ from quaestor_actors.transport.actor_system import ReadyFds
 
 
 class RootLivenessWatch:
-    """Watches one root actor, from its creation on."""
+    """Pings one root actor regularly, to detect that it hangs or has crashed."""
 
     def __init__(self, process: ProcessId, *, agents: int, send_ping: Callable[[], None]) -> None:
-        """Wait for the root's first message.
+        """Start watching a root actor that has not sent its first message yet.
 
         Args:
             process: the root's process.
@@ -47,11 +47,14 @@ class RootLivenessWatch:
         self._liveness = root_liveness.record_answer(self._liveness)
 
     def record_crash(self, reason: str) -> None:
-        """Record that the root has crashed. It ends with all actors below it, but may wait for them for ever."""
+        """Record that the root actor has crashed, so that the tree is replaced.
+
+        The root ends with all actors below it, but may wait for them for ever.
+        """
         self._crash_reason = f"crashed: {reason}"
 
     def check_for_failure(self) -> str | None:
-        """Check the root if it is time to; return why it must be replaced, or None."""
+        """Check the root's liveness if that is due, and return why it must be replaced, or None if it works."""
         now = time.monotonic()
         if self._crash_reason is None and now >= self.wake_at:
             was_asked = self._liveness.is_answer_pending
@@ -63,7 +66,7 @@ class RootLivenessWatch:
         return "does not answer any more" if self._liveness.has_timed_out else self._crash_reason
 
     def _is_busy(self, passed_s: float) -> bool:
-        """Return whether the root has worked since the last check, or waits for a CPU or a disk."""
+        """Return whether the watched process has run since the last check, or is waiting for a CPU or a disk."""
         activity = read_activity(self._process)
         if activity is None:
             return False
@@ -76,26 +79,32 @@ class RootLivenessWatch:
 
 
 class AdminLivenessWatch(RootLivenessWatch):
-    """Watches the administrator, without which commands reach no actor. It answers by taking a message."""
+    """Pings the actor system's administrator, without which commands reach no actor.
+
+    The administrator answers by accepting a message.
+    """
 
     def __init__(self, tree: ActorTree) -> None:
-        """Begin with an administrator that has just worked."""
+        """Start watching an administrator that is known to have just worked."""
         super().__init__(tree.admin_process, agents=0, send_ping=tree.ping_admin)
         self._liveness = root_liveness.create_admin_liveness(time.monotonic())
         self._tree = tree
 
     def check_for_failure(self) -> str | None:
-        """Check the administrator if it is time to; return why the tree must be replaced, or None."""
+        """Check the administrator's liveness if due, and return why the tree must be replaced, or None."""
         if not self._tree.awaits_admin:
             self.record_message()
         return super().check_for_failure()
 
 
 class TreeWatch:
-    """Waits for the events of one tree, and detects that it must be replaced."""
+    """Waits for the events of one actor tree, and detects when the tree must be replaced."""
 
     def __init__(self, tree: ActorTree, *, agents: int) -> None:
-        """Watch a tree whose root has just been created, and supervises this number of agents."""
+        """Start watching a tree whose root actor has just been created.
+
+        `agents` is the number of agents that the root supervises.
+        """
         self._tree = tree
         self._root = RootLivenessWatch(
             tree.root_process, agents=agents, send_ping=lambda: tree.send_without_waiting(Ping())
@@ -103,7 +112,10 @@ class TreeWatch:
         self._admin = AdminLivenessWatch(tree)
 
     def wait_for_event(self, sources: Sequence[EventSource], *, signal_fd: int) -> object:
-        """Sleep until the next event; return `TreeLost`, `ReadyFds`, a message of the root, or None for a due timer."""
+        """Wait for the launcher's next event, and return it.
+
+        The event is `TreeLost`, `ReadyFds`, a message of the root, or None for a due timer.
+        """
         for name, watch in (("root actor", self._root), ("actor system", self._admin)):
             if (failure := watch.check_for_failure()) is not None:
                 return TreeLost(what=name, how=failure)

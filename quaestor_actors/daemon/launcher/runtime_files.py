@@ -1,4 +1,4 @@
-"""The launcher's files in the runtime directory: its lock, and the files by which others find the cluster.
+"""Maintains the launcher's lock, and the files in the runtime directory that commands find it by.
 
 All of them may vanish while the cluster runs: with the last login of its user, by a cleaner of old files, by hand. So
 the launcher checks them every second, and restores each one that has changed. The disks of this directory and of the
@@ -37,7 +37,10 @@ DISK_CHECK_INTERVAL_S = 3.0
 
 
 class RuntimeFiles(EventSource):
-    """The directories and files of one cluster. If they cannot be written, the launcher keeps its tree running."""
+    """Writes a cluster's runtime directories and files, and restores them when they vanish or change.
+
+    If they cannot be written, the launcher keeps its tree running.
+    """
 
     def __init__(
         self,
@@ -48,7 +51,7 @@ class RuntimeFiles(EventSource):
         logs: Path | None = None,
         lock: LauncherLock | None = None,
     ) -> None:
-        """Store the paths; nothing is written yet.
+        """Create the object without writing any file yet.
 
         Args:
             directory: the cluster's runtime directory.
@@ -67,20 +70,20 @@ class RuntimeFiles(EventSource):
         self._contents_by_name: dict[str, bytes] = {}
         self._damage_checks: dict[str, Callable[[bytes], bool]] = {}
         self._verified_stats: dict[str, tuple[int, int, int]] = {}
-        """The inode, size and change time of each file when its content was last found right."""
+        """The inode, size and change time of each file when its content was last verified."""
         self._next_check_at = time.monotonic() + CHECK_INTERVAL_S
         self._next_disk_check_at = 0.0
         self._disk_errors: list[str] = []
         self.retry_at: float | None = None
-        """The monotonic time of the next attempt to write the files; None: all are written."""
+        """The monotonic time at which a failed write of the files is retried, or None if all are written."""
 
     @property
     def wake_at(self) -> float:
-        """The monotonic time of the next check."""
+        """The monotonic time at which the runtime files are next checked."""
         return self._next_check_at if self.retry_at is None else self.retry_at
 
     def acquire_lock(self, cluster: str) -> None:
-        """Take the launcher's lock, and renew it from now on if it is lost.
+        """Acquire the launcher's lock file, and recreate it from now on whenever it is lost.
 
         Raises:
             ConflictError: another launcher runs the cluster.
@@ -99,11 +102,13 @@ class RuntimeFiles(EventSource):
             self._lock.release()
 
     def publish(self, record: SystemRecord) -> None:
-        """Write how commands reach the tree, or arrange to try again."""
+        """Write the file that tells commands how to reach the actor tree, retrying later if that fails."""
         self.add(SYSTEM_FILE_NAME, serialize_system_record(record))
 
     def add(self, name: str, content: bytes, *, is_damaged: Callable[[bytes], bool] = lambda _: True) -> None:
-        """Write a file, and restore it when it changes; or arrange to try again.
+        """Write a runtime file, and restore it from now on whenever it is removed or changed.
+
+        A failed write is retried later.
 
         Args:
             name: the name of the file.
@@ -116,7 +121,7 @@ class RuntimeFiles(EventSource):
         self._try_write_missing()
 
     def remove(self, name: str) -> None:
-        """Remove a file, unless another launcher has written it."""
+        """Remove a runtime file, unless another launcher has overwritten it."""
         path, content = self._directory / name, self._contents_by_name.pop(name, None)
         if content is None or _read_content(path) != content:
             return
@@ -126,7 +131,7 @@ class RuntimeFiles(EventSource):
             self._print_line(f"cannot remove {path}: {error.strerror}")
 
     def restore_if_due(self) -> None:
-        """Restore missing files, if it is time to check them.
+        """Restore the runtime files that were removed or changed, if a check is due.
 
         Raises:
             ConflictError: the directory belongs to another launcher, which runs the cluster.
@@ -225,7 +230,7 @@ class RuntimeFiles(EventSource):
                 write_atomically(self._directory / name, self._contents_by_name[name])
 
     def _check_owner(self) -> None:
-        """Raise a ConflictError if another launcher has taken the directory, and runs the cluster."""
+        """Raise a ConflictError if another launcher has taken the runtime directory and runs the cluster."""
         if not self._is_lock_lost():
             return
         is_alive = runtime_directory.find_running_admin(self._directory) is not None
@@ -238,7 +243,10 @@ class RuntimeFiles(EventSource):
 
 
 def _read_stat_signature(path: Path) -> tuple[int, int, int] | None:
-    """Return a file's inode, size and change time. Reading all files every second would cost more than the rest."""
+    """Return a file's inode, size and change time, as a cheap way to detect changes.
+
+    Reading all files every second would cost more than the rest.
+    """
     try:
         found = path.stat()
     except OSError:

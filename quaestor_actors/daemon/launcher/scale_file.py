@@ -1,4 +1,4 @@
-"""The state file of manually scaled agents, for the launcher that takes over if this one is killed."""
+"""Saves the member counts of manually scaled agents, so that they survive a killed launcher."""
 
 from __future__ import annotations
 
@@ -19,21 +19,26 @@ FILE_NAME = "scaled.json"
 
 
 class _ScaledCounts(TypedDict):
-    """The number of members of each manually scaled agent, and the digest of the specification that they are for."""
+    """The member counts of the manually scaled agents, with the digest of the specification they apply to."""
 
     digest: str
     counts: dict[str, int]
 
 
 class _ScaleDocument(_ScaledCounts):
-    """The content of the file; `former` has the counts of the last good specification during a change."""
+    """The JSON content of the file that stores manually scaled member counts.
+
+    During a change, `former` has the counts of the last good specification.
+    """
 
     boot: str
     former: NotRequired[_ScaledCounts]
 
 
 def load_scaling(directory: Path) -> Callable[[ClusterSpec], ClusterSpec]:
-    """Read and delete a killed launcher's state file; return a function that applies its member counts to a spec.
+    """Load the manual scaling that a killed launcher saved, as a function that applies it to a spec.
+
+    The state file is deleted.
 
     The counts hold until the configuration is read again. So they do not count if it has changed meanwhile.
     """
@@ -52,7 +57,10 @@ def load_scaling(directory: Path) -> Callable[[ClusterSpec], ClusterSpec]:
 
 
 def save_scaling(spec: ClusterSpec, change: ConfigurationChange | None, files: RuntimeFiles) -> None:
-    """Save the member counts of a spec, and of the last good one during a change; remove the file if none is scaled."""
+    """Save the member counts of the manually scaled agents, or remove the file if there are none.
+
+    During a change, the counts of the last good specification are saved, too.
+    """
     previous = None if change is None else change.previous_spec
     if spec.scaled or (previous is not None and previous.scaled):
         current = _collect_counts(spec)

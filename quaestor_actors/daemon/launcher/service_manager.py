@@ -1,4 +1,7 @@
-"""Notifies the service manager above the launcher, systemd for instance, as `core.tree.readiness` decides."""
+"""Notifies systemd, or another service manager, of the cluster's readiness and status.
+
+The decisions are in `core.tree.readiness`.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,10 @@ from quaestor_actors.daemon.root.child_plans import BALANCER
 
 
 class ServiceManager(EventSource):
-    """The launcher's connection to systemd. Without systemd it sends nothing."""
+    """Sends the cluster's readiness, status and watchdog pings to systemd.
+
+    Without systemd it sends nothing.
+    """
 
     def __init__(
         self,
@@ -27,7 +33,7 @@ class ServiceManager(EventSource):
         *,
         on_ready: Callable[[str], None] | None = None,
     ) -> None:
-        """Begin with a cluster whose state is unknown.
+        """Create the notifier for a cluster that is not ready yet.
 
         Args:
             environ: the launcher's environment, which has systemd's socket.
@@ -45,15 +51,15 @@ class ServiceManager(EventSource):
 
     @property
     def wake_at(self) -> float | None:
-        """The monotonic time at which the next timer event is due; None: no event is due."""
+        """The monotonic time at which the next notification to systemd may be due, or None if none is."""
         return readiness.find_next_deadline(self._state) if self._is_enabled else None
 
     def tick(self) -> None:
-        """Send the messages that are due."""
+        """Send the notifications to systemd that are due."""
         self.handle_event(readiness.TimePassed())
 
     def handle_event(self, event: readiness.Event) -> None:
-        """Handle an event, and send the messages that follow from it."""
+        """Update the cluster's readiness with an event, and send systemd the resulting notifications."""
         if not self._is_enabled:
             return
         self._state, effects = readiness.decide_readiness(self._state, event, time.monotonic())
@@ -74,7 +80,7 @@ class ServiceManager(EventSource):
                     assert_never(effect)
 
     def handle_change(self, change: TreeChanged) -> None:
-        """Handle a change that the root has reported."""
+        """Update the cluster's readiness with a change of members, agents or actors that the root reported."""
         self.handle_event(readiness.RootAnswered())
         if any(actor.name == BALANCER and actor.state == ActorState.RUNNING for actor in change.actors):
             self.handle_event(readiness.BalancerListens())
@@ -92,13 +98,16 @@ class ServiceManager(EventSource):
             self.handle_event(readiness.MemberStatesChanged(states=states, completed_members=completed))
 
     def notify_reloading(self) -> None:
-        """Notify that the launcher reads the configuration again."""
+        """Notify systemd that the launcher is reloading the configuration."""
         self._notifier.notify_reloading()
 
     def notify_reloaded(self, spec: ClusterSpec) -> None:
-        """Notify that the reload is over, and that this specification is in force. It may be the previous one."""
+        """Notify systemd that the reload has finished, with the given specification in force.
+
+        It may be the previous one.
+        """
         self.handle_event(readiness.ReloadCompleted(spec=spec))
 
     def notify_stopping(self, status: str) -> None:
-        """Notify that the launcher is shutting down gracefully."""
+        """Notify systemd that the launcher is shutting down gracefully."""
         self._notifier.notify_stopping(status)

@@ -1,4 +1,4 @@
-"""Finds the systemd unit whose main process is a launcher: its cluster is started again through systemd."""
+"""Finds the systemd unit that runs a launcher, so that its cluster can be restarted through systemd."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ from quaestor_actors.core.member.limits import LAUNCHER_GROUP
 
 
 def find_start_command(launcher_pid: int) -> str | None:
-    """Return the command that starts a launcher's service again; None: it runs as no service, or has ended."""
+    """Return the `systemctl` command that starts a launcher's service, or None if it has no service.
+
+    The result is also None if the launcher has ended.
+    """
     try:
         cgroups = Path(f"/proc/{launcher_pid}/cgroup").read_text(encoding="utf-8", errors="replace")
         environ = systemd.read_process_environment(launcher_pid)
@@ -20,7 +23,9 @@ def find_start_command(launcher_pid: int) -> str | None:
 
 
 def build_start_command(cgroups: str, environ: Mapping[str, str], launcher_pid: int) -> str | None:
-    """Return the command that starts the service of a process again; None: systemd has not started the process itself.
+    """Build the `systemctl` command that starts a process's service, or None if systemd did not start it.
+
+    A process that the service has started in turn does not count.
 
     Args:
         cgroups: the process's control groups, as in cgroups(7).

@@ -1,4 +1,6 @@
-"""The signals of a launcher: as a readable descriptor, so that it can sleep on signals, processes and messages at once.
+"""Turns the launcher's signals into a readable descriptor, so that one loop can wait for everything.
+
+The launcher can then sleep on signals, processes and messages at once.
 
 SIGHUP has two meanings: read the configuration again, or, when the launcher's terminal was closed, stop.
 """
@@ -16,14 +18,17 @@ HANDLED_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD)
 
 
 def _do_nothing(_number: int, _frame: FrameType | None) -> None:
-    """Do nothing: the interpreter has written the signal's number to the wake-up descriptor already."""
+    """Do nothing, as a signal handler, because Python has already written the signal to the wakeup pipe."""
 
 
 class SignalPipe:
-    """A context manager that turns the handled signals into numbers to read from `fd`, with no other effect."""
+    """A context manager that makes signals readable from a pipe, instead of running their default actions."""
 
     def __init__(self) -> None:
-        """Create the pipe; `with` installs the handlers. Only for the main thread."""
+        """Create the pipe, without installing the signal handlers yet.
+
+        `with` installs them. Use this only in the main thread.
+        """
         self.fd, self._write_fd = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         self._previous_handlers: dict[int, signal._HANDLER] = {}
         self._is_installed = False
@@ -31,7 +36,10 @@ class SignalPipe:
         os.register_at_fork(after_in_child=self._reset_signals_in_child)
 
     def __enter__(self) -> Self:
-        """Install the handlers. A signal that the parent process had set to be ignored (nohup) stays ignored."""
+        """Install the signal handlers.
+
+        A signal that the parent process had set to be ignored (nohup) stays ignored.
+        """
         self._previous_fd = signal.set_wakeup_fd(self._write_fd, warn_on_full_buffer=False)
         for number in HANDLED_SIGNALS:
             if signal.getsignal(number) is not signal.SIG_IGN:
@@ -66,14 +74,17 @@ class SignalPipe:
 
 
 class Terminal:
-    """The terminal of standard error, if the launcher was started from one."""
+    """Detects that the terminal from which the launcher was started has been closed.
+
+    It checks the terminal of standard error, if there is one.
+    """
 
     def __init__(self) -> None:
         """Record whether standard error is a terminal now."""
         self._had_terminal = sys.stderr.isatty()
 
     def is_closed(self) -> bool:
-        """Return whether there was a terminal, and it was closed."""
+        """Return whether the launcher was started from a terminal that has since been closed."""
         if not self._had_terminal:
             return False
         try:
@@ -84,7 +95,7 @@ class Terminal:
 
 
 def reap_orphans() -> None:
-    """Collect ended processes whose parent died before them; the launcher is their subreaper."""
+    """Reap the zombies of orphaned processes, which the launcher inherits as their subreaper."""
     with contextlib.suppress(ChildProcessError):
         while os.waitpid(-1, os.WNOHANG)[0]:
             pass

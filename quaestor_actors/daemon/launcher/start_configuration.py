@@ -1,4 +1,4 @@
-"""Chooses the configuration with which a launcher starts: that of the files, or else the one in force.
+"""Chooses whether a launcher starts with the configuration files or with the configuration in force.
 
 Files that a running cluster would refuse do not replace its configuration at a restart or a reboot either.
 """
@@ -26,7 +26,10 @@ from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.directory_names import build_stable_path, find_current_directory
 
 WRITER_WAIT_S = 30.0
-"""How long a launcher without a configuration in force waits for a file that is being written."""
+"""The seconds that a launcher waits for a configuration file that is still being written.
+
+It waits only if it has no configuration in force.
+"""
 _POLL_INTERVAL_S = 0.2
 
 
@@ -36,17 +39,17 @@ class StartConfiguration:
 
     reading: ConfigurationReading
     refusal: str = ""
-    """The reason why the configuration of the files was refused; empty: it is used."""
+    """The reason why the configuration files were refused, or empty if they are used."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LaunchCommand:
-    """The command that launches a cluster."""
+    """The settings of the CLI command that launches a cluster, from which its configuration is chosen."""
 
     read_configuration: Callable[..., ConfigurationReading]
     """The function that reads the configuration, with the signature of `read_cluster`."""
     directory: Path | None
-    """The configuration directory as the user has named it; None: the default locations."""
+    """The configuration directory that the user named, or None for the default locations."""
     is_balancer: bool
     """Whether the command runs only a balancer."""
     writers: FileWriteDetector
@@ -104,7 +107,9 @@ class LaunchCommand:
     def _read_in_force(
         self, files: ConfigurationReading | ConfigError, *, is_unfinished: bool
     ) -> ConfigurationReading | None:
-        """Return the configuration in force that came from this directory; None: there is none, or the files have it.
+        """Load the configuration last in force for this directory, or return None if it is not needed.
+
+        It is None if there is no such configuration, or if the files are equivalent to it.
 
         Raises:
             ConfigError: the files have errors, and the configuration in force may be usable in a moment.
@@ -132,14 +137,17 @@ class LaunchCommand:
         return None
 
     def _find_config_directory(self) -> Path:
-        """Return the directory that the user means, even if it or its files are missing."""
+        """Return the configuration directory that the user means, even if it or its files are missing."""
         if self.directory is None:
             return find_current_directory()
         is_file = normalize_file_name(self.directory.name).endswith(".yml") and not paths.is_directory(self.directory)
         return build_stable_path(self.directory.parent if is_file else self.directory)
 
     def _list_clusters(self) -> list[str]:
-        """Return the clusters that this command may have launched, the one with the latest logs first."""
+        """Return the names of the clusters that this command may have launched before, most recent first.
+
+        The time of their latest logs gives the order.
+        """
         logs = runtime_directory.find_default_log_directory(os.environ, "any").parent
         try:
             names = bounded.read_with_timeout(logs, _list_by_last_write, logs)
@@ -149,7 +157,7 @@ class LaunchCommand:
         return [name for name in names if bool(STANDALONE_BALANCER_NAME.fullmatch(name)) == self.is_balancer]
 
     def _find_refusal(self, files: ConfigurationReading, in_force: ConfigurationReading) -> str:
-        """Return why the running cluster would have refused files without errors; empty: it would not."""
+        """Return why a running cluster would refuse valid configuration files, or empty if it would not."""
         if self.directory is None and not _is_same_directory(files.configuration.folder, find_current_directory()):
             # These are the files of the sample.
             return (
@@ -178,7 +186,7 @@ class LaunchCommand:
         raise OperationError(f"{file} is still being written after {WRITER_WAIT_S:g} s; start again when it is closed")
 
     def _wait_for_removed_files(self, files: ConfigurationReading, in_force: ConfigurationReading) -> bool:
-        """Wait for files that may have been removed only a moment ago; return whether there are any."""
+        """Wait for configuration files that were just removed to reappear, and return whether it had to wait."""
         has_balancer = files.spec.balancer is not None
         removed = unfinished_files.find_removed_files(
             in_force.configuration, files.configuration, has_balancer=has_balancer
@@ -201,7 +209,10 @@ def _await_reading(reader: ConfigurationReader) -> ConfigurationReading | Config
 
 
 def _find_in_force(cluster: str) -> Configuration | None:
-    """Return the configuration in force of a cluster without a launcher, with its secrets; None: there is none."""
+    """Return the last configuration in force of a stopped cluster, with its secrets, or None.
+
+    It is None if there is no such configuration, or if the cluster has a launcher.
+    """
     runtime = runtime_directory.find_base_directory(os.environ) / cluster
     logs = runtime_directory.find_default_log_directory(os.environ, cluster)
     entry = history.HistoryStore(logs / history.HISTORY_DIRECTORY_NAME, runtime=runtime).read().in_force
@@ -229,7 +240,10 @@ def _is_same_directory(known: str, place: Path) -> bool:
 
 
 def _find_least_absence_s(file: str) -> float:
-    """Return for how long a file has been missing at least: since the last change of its directory."""
+    """Return a lower bound for the seconds that a file has been missing.
+
+    It is the time since the last change of the file's directory.
+    """
     for directory in Path(file).parents:
         with suppress(OSError):
             return max(0.0, time.time() - paths.stat(directory).st_ctime)

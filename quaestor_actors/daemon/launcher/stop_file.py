@@ -1,4 +1,4 @@
-"""The state file that tells `quaestor down` how to stop members, also those that outlive their cluster."""
+"""The state file that tells `quaestor down` how to stop members, even after their cluster has stopped."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ class StopRecord:
     """The settings for stopping the members of one agent."""
 
     signal: str = "SIGTERM"
-    """The stop signal."""
+    """The name of the signal that asks the agent's members to stop."""
     within_s: float = 45.0
     """The seconds from the stop signal to SIGKILL. The default is that of a cluster."""
     rank: int = 0
-    """The position in the stop order. Agents with a lower rank stop first."""
+    """The agent's position in the stop order, where lower ranks stop first."""
     ends_with_cluster: bool = False
 
 
 def serialize_stop_records(agents: Iterable[AgentSpec], *, shutdown_deadline_s: float) -> bytes:
-    """Return the content of the state file for these agents.
+    """Serialize the stop signal, deadline and stop order of each agent for the state file.
 
     Args:
         agents: the agents of a cluster.
@@ -56,7 +56,10 @@ def serialize_stop_records(agents: Iterable[AgentSpec], *, shutdown_deadline_s: 
 
 
 def read_stop_records(directory: Path) -> dict[str, StopRecord]:
-    """Return the stop records in a cluster's runtime directory by agent; an earlier version has left none."""
+    """Read each agent's stop settings from a cluster's runtime directory, or return none if unavailable.
+
+    An earlier version has left none.
+    """
     try:
         document = json.loads((directory / FILE_NAME).read_text(encoding="utf-8"))
         return {str(agent): StopRecord(**record) for agent, record in document.items()}

@@ -1,4 +1,4 @@
-"""The stop of a launcher, which a signal or the root asks for; and the signal that asks for a reload instead."""
+"""Tracks the shutdown of a launcher's cluster, and turns signals into a stop or a reload."""
 
 from __future__ import annotations
 
@@ -20,12 +20,15 @@ from quaestor_actors.daemon.launcher.service_manager import ServiceManager
 from quaestor_actors.daemon.launcher.signals import SignalPipe, Terminal, reap_orphans
 
 STOP_MARGIN_S = 15.0
-"""The tree's time to stop, beyond the members' own deadline and the time that it needs for their number."""
+"""The extra seconds that the actor tree gets to stop before it is killed.
+
+They are added to the members' own deadline, and to the time that the tree needs for their number.
+"""
 STOP_SIGNALS = frozenset({signal.SIGTERM, signal.SIGINT})
 
 
 class StopState(EventSource):
-    """The state of a cluster's stop: whether it has begun, when it must be over, and whether the cluster has failed."""
+    """Tracks whether a cluster is shutting down, the deadline for that, and whether it has failed."""
 
     def __init__(
         self,
@@ -34,17 +37,17 @@ class StopState(EventSource):
         callbacks: LauncherCallbacks,
         send_to_root: Callable[[object], None],
     ) -> None:
-        """Begin with a cluster that is not stopping."""
+        """Create the state of a cluster that is not stopping."""
         self.has_failed = False
-        """Whether the cluster ends because its root has given up."""
+        """Whether the cluster is stopping because its root has given up."""
         self._deploys = deploys
         self._service_manager = service_manager
         self._callbacks = callbacks
         self._send_to_root = send_to_root
         self._deadline: float | None = None
-        """The monotonic time at which the tree is killed; None: the cluster is not stopping."""
+        """The monotonic time at which the actor tree is killed, or None if the cluster is not stopping."""
         self._has_received_signal = False
-        """Whether a signal has asked for the stop, so that the next one kills the members at once."""
+        """Whether a stop signal has been received, so that the next one kills the members at once."""
 
     @property
     def has_begun(self) -> bool:
@@ -53,21 +56,21 @@ class StopState(EventSource):
 
     @property
     def is_overdue(self) -> bool:
-        """Whether the time to stop is over."""
+        """Whether the deadline for stopping the cluster has passed."""
         return self._deadline is not None and time.monotonic() >= self._deadline
 
     @property
     def wake_at(self) -> float | None:
-        """The deadline of the stop."""
+        """The monotonic time by which the cluster must have stopped, or None if it is not stopping."""
         return self._deadline
 
     def tick(self) -> None:
-        """Report the time that is left to stop."""
+        """Report the seconds left until the shutdown deadline, if the cluster is stopping."""
         if self._deadline is not None:
             self._callbacks.on_waiting(self._deadline - time.monotonic())
 
     def handle_signal(self, name: str) -> None:
-        """Stop in order at the first signal, and kill the members at the second."""
+        """Stop the cluster gracefully at the first stop signal, and kill its members at the second."""
         is_repeated, self._has_received_signal = self._has_received_signal, True
         if is_repeated:
             self._shorten_deadline()
@@ -81,7 +84,7 @@ class StopState(EventSource):
         self._send_to_root(StopActor(force=is_repeated))
 
     def handle_cluster_ending(self, message: ClusterEnding) -> None:
-        """Follow a stop that the root has begun."""
+        """Start the launcher's side of a cluster shutdown that the root actor has announced."""
         self.has_failed = self.has_failed or message.has_failed
         if message.with_members:
             self._deploys.edit_specs(plan.with_all_members_killed)
@@ -96,7 +99,7 @@ class StopState(EventSource):
         self._service_manager.notify_stopping(reason)
 
     def _shorten_deadline(self) -> None:
-        """Wait only for the actors, because the members are killed at once."""
+        """Shorten the shutdown deadline to what the actors need, because the members are killed at once."""
         self._deadline = time.monotonic() + STOP_MARGIN_S + readiness.compute_tree_stop_s(self._deploys.running_spec)
 
 
@@ -104,13 +107,16 @@ class SignalDispatcher:
     """Turns the signals of a launcher into a stop or a reload."""
 
     def __init__(self, stop_state: StopState, deploys: DeployManager) -> None:
-        """Record whether the launcher has a terminal, on which the meaning of SIGHUP depends."""
+        """Create the dispatcher, and record whether the launcher has a terminal.
+
+        The meaning of SIGHUP depends on that.
+        """
         self._stop_state = stop_state
         self._deploys = deploys
         self._terminal = Terminal()
 
     def handle_pending(self, pipe: SignalPipe) -> None:
-        """Handle the signals that have come, and reap the orphans that have ended."""
+        """Handle the signals that have arrived, and reap the orphaned processes that have ended."""
         numbers = pipe.read()
         reap_orphans()
         stop_signals = numbers & STOP_SIGNALS

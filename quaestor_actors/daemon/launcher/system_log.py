@@ -1,4 +1,4 @@
-"""The log file of a tree's actors: the launcher rotates it, and restores its name when a user moved or removed it."""
+"""Rotates the log file that all actors share, and recreates it when a user has moved or removed it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from quaestor_actors.adapters.output.rotation import LogRotationError
 from quaestor_actors.core.process_id import ProcessId
 
 MAX_BYTES = 10_000_000
-"""The size above which the log is moved to `system.log.1`."""
+"""The size in bytes above which the actors' log is rotated to `system.log.1`."""
 CHECK_INTERVAL_S = 1.0
 ROTATION_RETRY_S = 30.0
 """The seconds before a failed rotation is retried, because each attempt copies the file.
@@ -22,10 +22,13 @@ Output in memory does not wait that long.
 
 
 class SystemLog:
-    """The log file of one tree. All of its actors have the file open."""
+    """The log file that all actors of one tree write to, which the launcher rotates and repairs."""
 
     def __init__(self, path: Path, admin: ProcessId, report: Callable[[str], None]) -> None:
-        """Take the file's path, the process of the administrator, and a function that gets lines for the user."""
+        """Start managing the log file that the actor system's administrator process has open.
+
+        `report` gets lines for the user.
+        """
         self._path = path
         self._file = OutputFile(path, admin)
         self._report = report
@@ -33,7 +36,7 @@ class SystemLog:
         self._has_failed = False
 
     def maintain(self) -> None:
-        """Restore and rotate the file as needed, if the next check is due."""
+        """Recreate or rotate the log file as needed, if the next check is due."""
         now = time.monotonic()
         if now < self._next_check_at:
             return
@@ -53,7 +56,7 @@ class SystemLog:
             self._has_failed = True
 
     def close(self) -> None:
-        """Move the last output, now that the actors have ended, and close the file."""
+        """Write out the last buffered output after the actors have ended, and close the log file."""
         self._next_check_at = 0.0
         self.maintain()
         self._file.close()

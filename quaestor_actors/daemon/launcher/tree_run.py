@@ -1,4 +1,4 @@
-"""The trees of a launcher, one after the other: each with its files, from its start to its end."""
+"""Starts and ends the successive actor trees of a launcher, along with their files."""
 
 from __future__ import annotations
 
@@ -22,7 +22,9 @@ from quaestor_actors.daemon.root.child_plans import preload_actor_modules
 
 TREE_LOSS_PERIOD_S = 60.0
 MAX_IMMEDIATE_RESTARTS = 5
-"""The number of times within the period that a lost tree is replaced at once; later the delays grow.
+"""The number of times that a failed actor tree is restarted without delay within the failure window.
+
+After that, the delays grow.
 
 There is no limit: no process is above the launcher, and members without a supervisor are the worst that can happen.
 """
@@ -30,10 +32,10 @@ BACKOFF = Backoff(cap_s=5.0)
 
 
 class TreeRun:
-    """One tree, its log, and the files by which commands find it."""
+    """One run of the actor tree, with its log and the files by which commands find it."""
 
     def __init__(self, host: HostSetup, print_line: Callable[[str], None]) -> None:
-        """Start an actor system, still without its root.
+        """Start an actor system, without creating its root actor yet.
 
         Raises:
             OperationError: the actor system did not start.
@@ -45,7 +47,7 @@ class TreeRun:
         self.log = SystemLog(host.directories.system_log, self.tree.admin_process, print_line)
 
     def start_root(self, start: StartRoot, *, agents: int, is_stopping: bool) -> TreeWatch:
-        """Create the root, and begin to watch the tree.
+        """Create the root actor, and return the object that watches the tree.
 
         Args:
             start: the root's first message.
@@ -57,14 +59,14 @@ class TreeRun:
         return TreeWatch(self.tree, agents=agents)
 
     def publish(self, configuration_file: str | None) -> None:
-        """Write how commands reach the root, which is ready."""
+        """Write the file that tells commands how to reach the root actor, once the root is ready."""
         record = self._host.endpoint.build_system_record(
             self._port, self.tree.root_address, configuration=configuration_file, logs=self._host.directories.logs
         )
         self._host.files.publish(record)
 
     def end(self, *, graceful: bool) -> None:
-        """End the tree, and remove its files. Its members keep running."""
+        """End the actor tree and remove its runtime files, but leave the members running."""
         self._host.files.remove(SYSTEM_FILE_NAME)
         self.tree.end(graceful=graceful)
         self._host.files.remove(ADMIN_PID_NAME)
@@ -74,16 +76,16 @@ class TreeRun:
 
 
 class TreeRunner(EventSource):
-    """Starts and ends the trees of one launcher, and passes messages to the current one."""
+    """Starts and ends the successive actor trees of one launcher, and passes messages to the current root."""
 
     def __init__(self, host: HostSetup, print_line: Callable[[str], None]) -> None:
-        """Begin without a tree."""
+        """Create the runner without starting an actor tree."""
         self._host = host
         self._print_line = print_line
         self._current_run: TreeRun | None = None
         self._incarnation = 0
         self._loss_times: list[float] = []
-        """The monotonic times at which trees were lost within the last period."""
+        """The monotonic times at which the actor tree failed within the last `TREE_LOSS_PERIOD_S`."""
 
     def begin_run(self, spec: ClusterSpec) -> TreeRun:
         """Start the next actor system; `end_run` ends it.
@@ -116,12 +118,12 @@ class TreeRunner(EventSource):
         )
 
     def send_to_root(self, message: object) -> None:
-        """Send a message to the current root; between two trees it is dropped."""
+        """Send a message to the current root actor, or drop it if no tree is running."""
         if self._current_run is not None:
             self._current_run.tree.send(message)
 
     def tick(self) -> None:
-        """Maintain the log of the current tree."""
+        """Rotate or repair the log file of the current actor tree, as needed."""
         if self._current_run is not None:
             self._current_run.log.maintain()
 
@@ -132,7 +134,7 @@ class TreeRunner(EventSource):
             run.end(graceful=graceful)
 
     def record_loss(self) -> float:
-        """Record that a tree was lost; return the delay in seconds before the next one starts."""
+        """Record that the actor tree has failed, and return the seconds to wait before restarting it."""
         now = time.monotonic()
         self._loss_times = [*(at for at in self._loss_times if at > now - TREE_LOSS_PERIOD_S), now]
         return BACKOFF.compute_delay_s(len(self._loss_times) - MAX_IMMEDIATE_RESTARTS)

@@ -1,1 +1,1 @@
-"""The root actor and its parts."""
+"""The root actor, which supervises all other actors on a host, and its components."""

@@ -1,4 +1,7 @@
-"""The part of the root that starts and restarts agents in order, as `core.tree.cluster_agents` decides."""
+"""Starts and restarts agents in the order of their dependencies.
+
+This part of the root carries out what `core.tree.cluster_agents` decides.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ from quaestor_actors.daemon.root.user_actors import UserActorManager
 
 
 class AgentOrder:
-    """Keeps the last report of each agent, and carries out what follows from it for the others."""
+    """Tracks each agent's state, and starts or restarts the agents that depend on it, or stops the cluster."""
 
     def __init__(
         self,
@@ -37,7 +40,7 @@ class AgentOrder:
         return self.state.agents[agent].may_start
 
     def apply_event(self, event: cluster_agents.Event) -> None:
-        """Apply a report or a new specification, and carry out its effects."""
+        """Apply an agent's report or a new specification, and start, restart or stop agents as a result."""
         self.state, effects = cluster_agents.decide(self.state, event, self._owner.env.clock())
         for effect in effects:
             match effect:
@@ -54,6 +57,6 @@ class AgentOrder:
                     assert_never(effect)
 
     def track_user_actors(self) -> None:
-        """Apply the changes of the user actors, which send no reports of their own."""
+        """Feed the states of the user actors into the start order, as they send no reports of their own."""
         for report in self._user_actors.build_agent_reports(self.state):
             self.apply_event(report)

@@ -1,4 +1,4 @@
-"""The part of the root that carries out a change step by step, as `core.changes` decides."""
+"""Carries out a configuration change step by step in the root actor, as `core.changes` decides."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from quaestor_actors.core.tree.cluster_agents import ClusterAgents
 
 
 class PlannedScaling(NamedTuple):
-    """The desired specification and the change after an agent is scaled, and the plan that leads there."""
+    """The specification, pending change and plan that would result from scaling an agent."""
 
     desired_spec: ClusterSpec
     change: ConfigurationChange | None
@@ -26,12 +26,15 @@ class PlannedScaling(NamedTuple):
 
 
 class ChangeRunner:
-    """The specification that the launcher wants, and the root's progress towards it."""
+    """Tracks the specification that the launcher wants, and the root's progress in rolling it out."""
 
     def __init__(
         self, desired_spec: ClusterSpec, change: ConfigurationChange | None, removed: Iterable[AgentSpec]
     ) -> None:
-        """Set the desired specification; `removed` are agents whose members an earlier root may have left."""
+        """Create the runner with the desired specification.
+
+        `removed` are the agents whose members an earlier root may have left running.
+        """
         self.desired_spec = desired_spec
         self.progress: ChangeProgress | None = None
         self._leaving_agents = LeavingAgents()
@@ -42,7 +45,7 @@ class ChangeRunner:
 
     @property
     def change(self) -> ConfigurationChange | None:
-        """The change that brings the desired specification; None if that is good already."""
+        """The configuration change that is being rolled out, or None if the desired specification is good."""
         return None if self.progress is None else self.progress.change
 
     @property
@@ -53,7 +56,10 @@ class ChangeRunner:
     def set_desired_spec(
         self, desired_spec: ClusterSpec, change: ConfigurationChange | None, cluster: ClusterAgents
     ) -> None:
-        """Work towards this specification from now on; `cluster` has the last reports."""
+        """Set the specification to roll out from now on.
+
+        `cluster` has the agents' last reports.
+        """
         if (before := self.progress) is not None and (change is None or change.number != before.change.number):
             self.late_runs = {**self.late_runs, **late_runs.find_late_runs(before, self.desired_spec, cluster)}
         self._apply_desired_spec(desired_spec, change, self.desired_spec.agents, self._merged_spec.agents)
@@ -67,7 +73,7 @@ class ChangeRunner:
         self.progress = progress.sync_progress(self.progress, change, awaited_one_offs=tuple(sorted(self.late_runs)))
         last_good_agents = () if change is None or change.previous_spec is None else change.previous_spec.agents
         self.last_good_agents = interim.index_by_type(last_good_agents)
-        """The agents of the last good specification, during a trial."""
+        """The agents of the last good specification by name, while a change is on trial."""
         for agents in (*previous, last_good_agents):
             self._leaving_agents = leaving.update_leaving_agents(
                 self._leaving_agents, agents, self._merged_spec, desired_spec
@@ -76,7 +82,10 @@ class ChangeRunner:
     def advance(
         self, cluster: ClusterAgents, agents: Iterable[AgentSpec], unplaced: Container[str]
     ) -> tuple[set[str], ChangeVerdict | None]:
-        """Advance the change by the last reports; return the agents whose plans have changed, and a new verdict."""
+        """Advance the configuration change, and return the agents whose plans changed and any new verdict.
+
+        The agents' last reports determine the progress.
+        """
         if (before := self.progress) is None:
             return set(), None
         after = self.progress = progress.advance_progress(before, cluster, agents, unplaced)
@@ -88,13 +97,13 @@ class ChangeRunner:
         return names, after.verdict if after.verdict != before.verdict else None
 
     def describe_step(self, change_number: int) -> str | None:
-        """Return the step that a change has reached, for people; None if that change is not in progress."""
+        """Return a description of the current step of a change, or None if that change is not in progress."""
         if self.progress is None or self.progress.change.number != change_number:
             return None
         return self.progress.step_description
 
     def plan_scaling(self, agent: str, count: int) -> PlannedScaling | scaling.Unscalable:
-        """Return what another number of members would change, or why the agent cannot have it."""
+        """Return what scaling an agent to a number of members would change, or why it is refused."""
         after = scaling.scale_agent(self.desired_spec, agent, count)
         if isinstance(after, scaling.Unscalable):
             if after.is_unknown and agent in self.last_good_agents:
@@ -110,7 +119,7 @@ class ChangeRunner:
         return PlannedScaling(desired_spec=after, change=change, plan=build_plan(old, new))
 
     def _explain_no_scaling(self, agent: str, count: int) -> str | None:
-        """Return why the change keeps an agent from having a number of members; None: it does not."""
+        """Return why the change in progress forbids scaling an agent, or None if it does not."""
         steps = () if self.change is None else self.change.steps
         if any(step.kind is StepKind.RUN and agent in step.agents for step in steps):
             return f"{agent} keeps its members, because the change needs its result"
@@ -121,7 +130,7 @@ class ChangeRunner:
         )
 
     def forget_finished_runs(self, cluster: ClusterAgents, members: Mapping[str, MemberView]) -> bool:
-        """Forget the removed jobs and the one-off steps whose last runs have ended, and update the desired spec."""
+        """Forget the removed jobs and one-off steps whose last runs have ended, and return whether any have."""
         finished = {
             job.agent_type for job in self._leaving_agents.jobs if _is_job_finished(job.agent_type, cluster, members)
         }
@@ -131,7 +140,10 @@ class ChangeRunner:
         return bool(finished) or len(before) != len(self.late_runs)
 
     def update_hold_reasons(self, cluster: ClusterAgents, supervised: Iterable[str]) -> set[str]:
-        """Return the agents that have begun or ceased to be held; `supervised` are those with a supervisor."""
+        """Recompute which agents must not start yet, and return those for which that has changed.
+
+        `supervised` are the agents that have a supervisor.
+        """
         before = self.hold_reasons
         if self._leaving_agents.renamed_pairs:
             self._leaving_agents = leaving.forget_renamed(self._leaving_agents, set(supervised))

@@ -1,4 +1,6 @@
-"""How the root creates each of its children, from the specification that is in force at that moment.
+"""Builds the specification and first message of each of the root's child actors.
+
+They come from the cluster specification that is in force at that moment.
 
 An actor that not every cluster has is imported with its plan. All actors are forked from the root, and each of them
 would carry these modules.
@@ -59,12 +61,15 @@ COORDINATOR = "coordinator"
 HOSTS = "hosts"
 KEEPER = "keeper"
 AGENTS = "agents"
-"""The name of the carrier of the agents' supervisors."""
+"""The name of the carrier process in which all agents' supervisors run."""
 PROBER = "prober"
 STOP_MARGIN_S = 5.0
-"""The time that an actor may need to stop, beyond the deadlines of its members."""
+"""The seconds that an actor may take to stop, in addition to the deadlines of its members."""
 STOP_MARGIN_PER_MEMBER_S = 0.02
-"""The additional time to stop for each member: all members that end at the same time share the machine's CPUs."""
+"""The extra seconds that a supervisor may take to stop for each member on the host.
+
+All members that end at the same time share the machine's CPUs.
+"""
 STOP_TRIES = 3
 
 
@@ -74,22 +79,22 @@ def format_supervisor_name(agent_type: str) -> str:
 
 
 def parse_supervisor_name(name: str) -> str:
-    """Return the agent that the actor of this name supervises."""
+    """Return the name of the agent that a supervisor with this actor name supervises."""
     return name.removeprefix("agent/")
 
 
 def format_user_actor_name(name: str) -> str:
-    """Return the name of a user actor in the tree."""
+    """Return the name that a user actor has in the supervision tree."""
     return f"actor/{name}"
 
 
 def has_health_checks(agents: Iterable[AgentSpec]) -> bool:
-    """Return whether the members of any agent are checked."""
+    """Return whether any of these agents has a health check."""
     return any(agent.probe.kind is not ProbeKind.NONE for agent in agents)
 
 
 def preload_actor_modules(spec: ClusterSpec) -> None:
-    """Import the actors of this cluster that use gRPC, and what they need for TLS.
+    """Import the modules that this cluster's actors need for gRPC and TLS, before the actors are forked.
 
     The launcher does so once, and each root and its children share the modules.
     """
@@ -108,25 +113,31 @@ def _uses_tls(spec: ClusterSpec) -> bool:
 
 
 class ChildPlans:
-    """The plans of all children of one root; `spec` may be replaced at any time."""
+    """Builds the plans from which the root creates its child actors, from the current specification.
+
+    `spec` may be replaced at any time.
+    """
 
     def __init__(self, start: StartRoot, *, may_agent_start: Callable[[str], bool]) -> None:
-        """Take the root's first message, and a function that returns whether an agent's members may start."""
+        """Create the planner from the root's first message.
+
+        `may_agent_start` returns whether an agent's members may start.
+        """
         self._start_message = start
         self._removed_agents = [each for each in start.removed_agents if self._get_state_path(each).exists()]
         self.changes = ChangeRunner(start.spec, start.change, self._removed_agents)
         self.spec = self.changes.running_spec
         self._may_agent_start = may_agent_start
         self.step_permits: Mapping[str, StepPermit] = {}
-        """The coordinator's token and answer for each floating one-off step, by agent."""
+        """The coordinator's fencing token and decision for each floating one-off step, by agent name."""
         self.initial_plans: dict[str, AgentPlan] = {}
         """The plan that each agent's supervisor got at its start."""
         self.grant = 0
-        """The number of the last grant, which `spec` contains."""
+        """The number of the coordinator's last assignment of floating members, which `spec` reflects."""
         self._has_agents = bool(start.removed_agents)
-        """Whether there was ever an agent: members of a previous one may still have to be stopped."""
+        """Whether this root has ever had an agent, including removed ones whose members may have to be stopped."""
         self._has_health_checks = has_health_checks(start.removed_agents)
-        """Whether the members of any agent were ever checked."""
+        """Whether any agent of this root has ever had a health check, so that the prober is needed."""
 
     @property
     def spec(self) -> ClusterSpec:
@@ -143,7 +154,7 @@ class ChildPlans:
         self.user_actors: Mapping[str, ActorSpec] = {
             format_user_actor_name(n): a for n, a in select_local_actors(spec).items()
         }
-        """The user actors of this host, by their names in the tree."""
+        """The specifications of this host's user actors, by their names in the supervision tree."""
         self._control_plane = _find_member_control_plane(spec)
         good = None if self.changes.change is None else self.changes.change.previous_spec
         self._one_off_steps = self.changes.desired_spec.one_off_steps | (
@@ -153,12 +164,15 @@ class ChildPlans:
 
     @property
     def balancers(self) -> list[str]:
-        """The names of the balancer actors, one for each frontend; the first is `BALANCER`."""
+        """The names of the balancer actors, one for each balancer process.
+
+        The first is `BALANCER`.
+        """
         count = 0 if self.spec.balancer is None else self.spec.balancer.frontends
         return [BALANCER if number == 1 else f"{BALANCER}/{number}" for number in range(1, count + 1)]
 
     def build_all_plans(self) -> list[ChildPlan]:
-        """Return a plan for each child, in the order in which they are created."""
+        """Return a plan for each child actor of the root, in the order in which they are created."""
         # An agent stops before the agents that it depends on. The registry stops last, as every stop deregisters
         # members.
         ranks = {name: rank + 1 for name, rank in cluster_agents.compute_stop_ranks(self.spec.agents).items()}
@@ -192,7 +206,7 @@ class ChildPlans:
         return plans
 
     def plan_removed_agents(self) -> list[ChildPlan]:
-        """Return a plan for the supervisor of each agent that is no longer configured and has left a state file."""
+        """Return plans for the supervisors of removed agents that have left a state file, to stop their members."""
         left = {format_supervisor_name(each.agent_type): each for each in self._removed_agents}
         return [
             self._plan_agent_supervisor(name, agent, rank=0, margin_s=STOP_MARGIN_PER_MEMBER_S * agent.process_count)
@@ -251,7 +265,10 @@ class ChildPlans:
         )
 
     def find_supervisors_with_leftovers(self) -> frozenset[str]:
-        """Return the supervisors whose members end with the cluster, and that may have some: they have a state file."""
+        """Return the supervisors that may still have members which must end with the cluster.
+
+        A supervisor may have members if it has a state file.
+        """
         ending = (each for each in self.agents.items() if each[1].shutdown_action is ShutdownAction.KILL)
         return frozenset(name for name, agent in ending if self._get_state_path(agent).exists())
 
@@ -271,7 +288,10 @@ class ChildPlans:
         carrier: str = "",
         needs_pings: bool = False,
     ) -> ChildPlan:
-        """Return the plan of a child; `stop_s` is the time that its own work may need at a stop."""
+        """Build the plan from which one child actor is created.
+
+        `stop_s` is the time that the child's own work may need at a stop.
+        """
         keeps_processes = stop_s is not None
         spec = ChildSpec(
             name=name,
@@ -319,7 +339,7 @@ class ChildPlans:
 
     @property
     def _member_count(self) -> int:
-        """The number of members on this host. All of them share a carrier, a prober and the CPUs."""
+        """The number of members on this host, all of which share one carrier, one prober and the CPUs."""
         return sum(agent.process_count for agent in self.agents.values())
 
     def _plan_registry(self, *, rank: int) -> ChildPlan:
@@ -493,7 +513,10 @@ class ChildPlans:
 
 
 def _find_member_control_plane(spec: ClusterSpec) -> ControlPlaneTarget | None:
-    """Return where members find services by xDS; None: nowhere, or the balancer asks clients for a certificate."""
+    """Return the xDS control plane that members should use, or None if there is none that they can use.
+
+    They cannot use a balancer that asks clients for a certificate.
+    """
     balancer = spec.balancer
     if balancer is None or balancer.xds is None or balancer.enforce_mutual_tls:
         return None

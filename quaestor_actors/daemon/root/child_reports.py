@@ -1,4 +1,4 @@
-"""The part of the root that passes each report of a child to the parts that need it."""
+"""Passes each report from a child actor to the components of the root that need it."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from quaestor_actors.daemon.root.view import RootView
 
 
 class ChildReports:
-    """Applies reports to the view and to the order of the agents, and tells the followers what has changed."""
+    """Applies the child actors' reports to the root's state, and notifies subscribers of the changes."""
 
     def __init__(
         self,
@@ -47,7 +47,7 @@ class ChildReports:
         self._on_change = on_change
 
     def on_agent_changed(self, message: AgentChanged) -> None:
-        """Apply the report of an agent's supervisor, unless that has been replaced since."""
+        """Apply the report of an agent's supervisor, unless that supervisor has been replaced since."""
         child = self._children.state.children.get(message.agent)
         if child is None or child.incarnation != message.incarnation:
             return
@@ -61,7 +61,7 @@ class ChildReports:
     def on_actor_report(
         self, message: BalancerChanged | RegistryReported | PortReported | HostsChanged | EtcdWaitReported
     ) -> None:
-        """Apply the report of any other child."""
+        """Apply a report from a child actor other than an agent's supervisor, such as a balancer."""
         match message:
             case BalancerChanged():
                 self._followers.notify(self._view.apply_balancer_report(message))

@@ -1,4 +1,4 @@
-"""The part of the root that stops the cluster: for the launcher, for an operator, or because an agent has ended."""
+"""Stops the cluster at the request of the launcher or an operator, or because an agent has ended."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from quaestor_actors.daemon.root.updates import TreeFollowers
 
 
 class ClusterStop:
-    """Announces the stop, stops the children, and ends the root after them."""
+    """Stops the cluster by announcing the stop, stopping the root's children, and then ending the root."""
 
     def __init__(
         self,
@@ -30,7 +30,10 @@ class ClusterStop:
         *,
         end_all_members: Callable[[], None],
     ) -> None:
-        """`end_all_members` makes the stop end those members, too, that are configured to outlive the cluster."""
+        """Store the root's components that take part in a stop.
+
+        `end_all_members` makes the stop also end the members that are configured to outlive the cluster.
+        """
         self._owner = owner
         self._plans = plans
         self._children = children
@@ -40,7 +43,10 @@ class ClusterStop:
         self._end_all_members = end_all_members
 
     def stop_on_request(self, request: EndRequest) -> EndReply:
-        """Stop everything as an operator asks for it. A second request alone changes nothing."""
+        """Stop the cluster at an operator's request.
+
+        A second request alone changes nothing.
+        """
         if self._children.state.is_stopping and not request.with_members and not request.force:
             return EndReply(request_id=request.request_id)
         how = "killing members at once" if request.force else "stopping"
@@ -54,13 +60,13 @@ class ClusterStop:
         return EndReply(request_id=request.request_id)
 
     def stop_by_itself(self, reason: str, *, has_failed: bool) -> None:
-        """Stop everything, because an essential agent has given up or the significant ones are done."""
+        """Stop the cluster because an essential agent has given up, or the significant agents are done."""
         self._owner.log.warning("the cluster stops: %s", reason)
         self._followers.launcher.send(ClusterEnding(reason=reason, has_failed=has_failed))
         self.stop_children(reason, force=False, has_failed=has_failed)
 
     def stop_children(self, reason: str, *, force: bool, has_failed: bool = False) -> None:
-        """Stop every child, in order. The launcher knows of the stop already."""
+        """Stop all child actors in order, after the launcher has been told of the stop."""
         self._events.record_cluster_phase(ClusterPhase.STOPPING.value, reason)
         self._followers.send_to_children(ClusterEnding(reason=reason, has_failed=has_failed))
         self._floating_agents.leave_cluster()

@@ -1,6 +1,6 @@
-"""The events that the root records: of actors, the registry, the balancer's locations, reloads, and the cluster.
+"""Records the root's events about actors, the registry, locations, reloads and the cluster.
 
-The agents' supervisors record the events of agents and members, in rings of their own.
+The agents' supervisors record the events of agents and members, in event logs of their own.
 """
 
 from __future__ import annotations
@@ -35,21 +35,21 @@ _ENDED_STATES = frozenset(
 
 
 class RootEventRecorder:
-    """Writes the root's events to its event ring."""
+    """Writes the root actor's events to the cluster's event log file."""
 
     def __init__(self, owner: TreeActor, *, cluster: str, log_directory: Path) -> None:
-        """Set the file; nothing is written yet."""
+        """Create the recorder without writing to the event log yet."""
         self._cluster = cluster
         self._ring = EventRing(owner, log_directory / RING_NAME)
         self._phase: str | None = None
 
     def record_start(self, incarnation: int) -> None:
-        """Record that the cluster runs, with this incarnation of the root."""
+        """Record that the cluster has started, or that its actor tree was restarted."""
         reason = "launched" if incarnation == 1 else f"every actor was started again (tree number {incarnation})"
         self.record_cluster_phase(ClusterPhase.RUNNING.value, reason)
 
     def record_cluster_phase(self, phase: str, reason: str) -> None:
-        """Record that the cluster runs, stops or has stopped. A phase that is recorded already is not repeated."""
+        """Record that the cluster is running, stopping or stopped, unless that phase is already recorded."""
         if phase == self._phase:
             return
         before, self._phase = self._phase, phase
@@ -58,15 +58,18 @@ class RootEventRecorder:
         )
 
     def retry_pending_writes(self) -> None:
-        """Try again to write the events that wait in memory."""
+        """Retry writing the events that are buffered in memory."""
         self._ring.write(())
 
     def record_actor_changes(self, before: Mapping[str, ActorView], after: Mapping[str, ActorView]) -> None:
-        """Record which actors have failed or were replaced, but not that all start and stop with the cluster."""
+        """Record the actors that have failed or were replaced.
+
+        The normal start and stop of actors with the cluster is not recorded.
+        """
         self._ring.write(derive_actor_events(before, after, at=self._ring.now))
 
     def record_registry_state(self, before: RegistryView | None, after: RegistryView) -> None:
-        """Record the state of the connection to a shared store."""
+        """Record a change in the state of the registry's connection to etcd."""
         if after.store == "memory":
             return
         was = None if before is None else before.state
@@ -77,11 +80,11 @@ class RootEventRecorder:
             )
 
     def record_listen_error(self, actor: str, error: str) -> None:
-        """Record why an actor cannot listen."""
+        """Record why an actor cannot listen on its port."""
         self._ring.write([self._build_event(EventKind.ACTOR, actor, before=None, after="waiting", reason=error)])
 
     def record_coordination(self, before: CoordinationView | None, after: CoordinationView) -> None:
-        """Record a new coordinator, and a lost or restored connection to the store that several hosts share."""
+        """Record a change of the coordinator, and the loss or recovery of the connection to the shared etcd."""
         was = "" if before is None else before.coordinator
         if was != after.coordinator:
             who = after.coordinator or "nobody"
@@ -124,7 +127,7 @@ class RootEventRecorder:
         )
 
     def record_configuration_result(self, before: ConfigurationView | None, after: ConfigurationView) -> None:
-        """Record how the last configuration has turned out."""
+        """Record the outcome of the latest configuration, if it has changed."""
         known = None if before is None or before.number != after.number else before
         if known is None or known.result != after.result:
             was = None if known is None else known.result

@@ -1,4 +1,4 @@
-"""The floating agents of a root: it passes the coordinator's grants to them, and reports their members back to it."""
+"""Tells floating agents which members the coordinator assigns to this host, and reports those that run."""
 
 from __future__ import annotations
 
@@ -42,12 +42,15 @@ _INACTIVE_STATES = frozenset(state.value for state in TERMINAL_STATES)
 
 
 class FloatingAgents:
-    """The floating agents of one root."""
+    """Relays between the coordinator and the supervisors of the floating agents on this host."""
 
     def __init__(
         self, owner: TreeActor, plans: ChildPlans, children: ChildActors, terms: TermFile, events: RootEventRecorder
     ) -> None:
-        """Begin with the grant that the coordinator has saved, if it is still valid; else without any."""
+        """Start with the floating members that the coordinator last assigned to this host, if still valid.
+
+        Otherwise no floating member is assigned at first.
+        """
         self._owner = owner
         self._events = events
         self._plans = plans
@@ -59,29 +62,34 @@ class FloatingAgents:
         self._grant = Grant(number=0, tokens_by_slot=slots)
         plans.spec = self.apply_grant(plans.spec)
         self._applied_grants: dict[str, int] = {}
-        """The number of the last grant that each agent has carried out."""
+        """The number of the last assignment of floating members that each agent has carried out."""
         self._ever_floating_agents: set[str] = set()
         """The names of the agents that float now or floated earlier."""
         self._stored_records: Mapping[Slot, JobRecord] = {}
-        """The records of floating jobs, as the store has them."""
+        """The histories of the floating jobs as they are stored in etcd."""
         self._desired_records: dict[Slot, JobRecord] = {}
-        """The records of floating jobs, as their supervisors want them in the store."""
+        """The histories of the floating jobs that their supervisors want stored in etcd."""
         self._step_answers: Mapping[Slot, StepAnswer] = {}
         self._step_requests: dict[Slot, StepRequest | None] = {}
         self._step_results: dict[Slot, StepResult] = {}
-        """The results of one-off steps. A result outlives its supervisor or agent, because the store must get it."""
+        """The results of the floating one-off steps that ran on this host.
+
+        A result outlives its supervisor or agent, because the store must get it.
+        """
         self._update_step_permits()
         self._last_report: RunningSlotsChanged | None = None
         self._is_leaving = False
         self.view: CoordinationView | None = None
-        """The last report of the coordinator; None before the first."""
+        """The last report of the coordinator, or None before the first one."""
 
     def apply_grant(self, spec: ClusterSpec) -> ClusterSpec:
-        """Return a specification with the granted members."""
+        """Return the specification with only the floating members that are assigned to this host."""
         return apply_grant(spec, self._grant.tokens_by_slot)
 
     def find_unplaced_agents(self) -> set[str]:
-        """Return the agents whose members this host has still to place or to take on, as far as it can know that.
+        """Return the floating agents that have members which are not placed yet, or not yet taken on here.
+
+        This host reports them only as far as it can know that.
 
         Another coordinator may be of version 0.2, and then places an agent only when its own host has changed.
         """
@@ -126,7 +134,10 @@ class FloatingAgents:
         self._send_plans(self._list_floating_agents())
 
     def _update_step_permits(self) -> set[str]:
-        """Put the claims and answers of one-off steps into their plans; return the steps whose plans have changed."""
+        """Update whether each floating one-off step may run here, and return the agents for which it changed.
+
+        The claims and answers of the steps go into their plans.
+        """
         before, permits = self._plans.step_permits, {}
         for slot in self._list_step_slots():
             token, result = self._grant.tokens_by_slot.get(slot), self._step_results.get(slot)
@@ -144,13 +155,19 @@ class FloatingAgents:
                 self.send_job_record(name)
 
     def send_job_record(self, agent: str) -> None:
-        """Send a floating job its record. Call this after each plan, as it ignores records of other tokens."""
+        """Send a floating job's supervisor the job's history from etcd.
+
+        Call this after each plan, because the job ignores histories of other fencing tokens.
+        """
         record, spec = self._stored_records.get(Slot(agent, 1)), self._plans.agents.get(format_supervisor_name(agent))
         if record is not None and spec is not None and spec.job:
             self._children.send(format_supervisor_name(agent), record)
 
     def on_agent_report(self, message: AgentChanged) -> None:
-        """Remember which grant an agent has carried out; a call of `notify_coordinator` follows."""
+        """Record which floating members an agent has taken on, and its job history and one-off step state.
+
+        A call of `notify_coordinator` follows.
+        """
         agent = parse_supervisor_name(message.agent)
         self._applied_grants[agent] = message.grant
         if message.record is not None:
@@ -208,12 +225,12 @@ class FloatingAgents:
         self.notify_coordinator(members, force=True)
 
     def leave_cluster(self) -> None:
-        """Ask the coordinator to stop the floating members here, so that other hosts can run them."""
+        """Ask the coordinator to stop this host's floating members, so that other hosts can run them."""
         self._is_leaving = True
         self._children.send(COORDINATOR, HostLeaving())
 
     def on_spec_changed(self, before: ClusterSpec) -> None:
-        """Send the coordinator the changes of a new specification, or replace it if the store has changed."""
+        """Tell the coordinator about changed floating agents, or restart it if its etcd has changed."""
         spec, coordinator = self._plans.spec, self._children.find_address(COORDINATOR)
         if coordinator is None:
             return

@@ -1,4 +1,4 @@
-"""The part of the root that introduces a child that has just started to the others, and tells it what it has missed."""
+"""Connects a child actor that has just started with the others, and sends it the changes it missed."""
 
 from __future__ import annotations
 
@@ -32,7 +32,10 @@ class ChildIntroductions:
         floating_agents: FloatingAgents,
         commands: PendingCommands,
     ) -> None:
-        """`members` is the root's view of all members, which it keeps current."""
+        """Store the root's components that a new child actor is connected with.
+
+        `members` is the root's view of all members, which the root keeps current.
+        """
         self._owner = owner
         self._plans = plans
         self._children = children
@@ -41,12 +44,15 @@ class ChildIntroductions:
         self._floating_agents = floating_agents
         self._commands = commands
         self._registry_epoch = 0
-        """The number of the last introduction or deregistration of an agent, by which the registry orders them."""
+        """A counter that grows each time an agent is connected to the registry or deregistered.
+
+        The registry orders the agents' messages by it.
+        """
         self._known_to_registry: set[str] = set()
         """The supervisors that may have sent registrations to the registry."""
 
     def on_child_ready(self, name: str, address: ActorAddress | CarriedAddress) -> None:
-        """Introduce a child that has just started."""
+        """Give a child actor that has just started the addresses and updates that it needs."""
         if name == COORDINATOR:
             self._floating_agents.on_coordinator_ready(address, self._members)
             return
@@ -55,7 +61,10 @@ class ChildIntroductions:
         self._connect_registry(name)
 
     def deregister_removed_agents(self) -> None:
-        """Deregister agents that are gone: their last supervisor may have ended without doing so."""
+        """Remove the registrations of agents that no longer exist.
+
+        Their last supervisor may have ended without doing so.
+        """
         for name in self._known_to_registry - self._children.state.children.keys():
             self._known_to_registry.discard(name)
             if (registry := self._children.find_address(REGISTRY)) is not None:
@@ -64,7 +73,7 @@ class ChildIntroductions:
                 self._owner.send(registry, AnnounceRegistrations(owner=owner, epoch=epoch, registrations=()))
 
     def _connect_prober(self, name: str) -> None:
-        """Connect the prober with an agent that has just started, or a new prober with all of them."""
+        """Tell a newly started supervisor the prober's address, or tell all supervisors if the prober is new."""
         if (prober := self._children.find_address(PROBER)) is None:
             return
         message = ProberAvailable(prober=prober, incarnation=self._children.state.children[PROBER].incarnation)
@@ -72,7 +81,7 @@ class ChildIntroductions:
             self._children.send(supervisor, message)
 
     def _connect_registry(self, name: str) -> None:
-        """Connect the registry with an agent or balancer that has just started, or a new registry with all of them."""
+        """Connect a newly started supervisor or balancer to the registry, or all of them if the registry is new."""
         if (registry := self._children.find_address(REGISTRY)) is None:
             return
         supervisors = _select_clients(self._plans.agents, server=REGISTRY, new_child=name)
@@ -99,7 +108,10 @@ class ChildIntroductions:
 
 
 def _select_clients(clients: Collection[str], *, server: str, new_child: str) -> Collection[str]:
-    """Return the clients that must be connected with a server: all if that is new, else at most the new child."""
+    """Return the actors that must be connected with a server actor after a child has started.
+
+    These are all clients if the child is the server itself, and otherwise at most the new child.
+    """
     if new_child == server:
         return clients
     return (new_child,) if new_child in clients else ()

@@ -1,4 +1,4 @@
-"""The part of the root that asks balancers, registry and hosts whether new locations are offered.
+"""Asks the balancers, the registry and other hosts whether new locations are offered to clients.
 
 It merges their answers into one reply.
 """
@@ -27,37 +27,46 @@ from quaestor_actors.daemon.root.child_plans import HOSTS, REGISTRY, ChildPlans
 WAKE_KEY = "offers"
 
 HOST_INQUIRY_TIMEOUT_S, AGENT_INQUIRY_TIMEOUT_S = HOST_TIMEOUT_S / 2, HOST_TIMEOUT_S * 1.5
-"""The root's timeouts for answers. That of the hosts actor lies between, so each can name who is silent."""
+"""The seconds that the root waits for answers about offers, when another host or an agent has asked.
+
+The timeout of the hosts actor lies between them, so each can name who is silent.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _PendingOfferInquiry:
-    """A request that some children have not answered yet."""
+    """A request about offered locations that some child actors have not answered yet."""
 
     request: OffersRequest
     reply_to: ActorAddress | CarriedAddress
     timeout_objections: Mapping[str, str]
-    """The children that have to agree, each with its objection if it does not answer."""
+    """The objection to report for each asked child actor if it does not answer in time."""
     inquiry: MultiHostRequest
 
 
 class OfferInquiries:
-    """The running inquiries about offers. The root passes its messages to `handle`, and calls `wake` for `WAKE_KEY`."""
+    """Asks the root's children whether locations are offered to clients, and merges their answers.
+
+    The root passes its messages to `handle`, and calls `wake` for `WAKE_KEY`.
+    """
 
     def __init__(
         self, owner: ProcessActor, plans: ChildPlans, children: ChildActors, members: Mapping[str, MemberView]
     ) -> None:
-        """Take the parts of the root, and its view of all members, which it keeps current."""
+        """Store the root's components that answer requests about offers.
+
+        `members` is the root's view of all members, which the root keeps current.
+        """
         self._owner = owner
         self._plans = plans
         self._children = children
         self._members = members
         self._pending_inquiries: dict[str, _PendingOfferInquiry] = {}
-        """The inquiries that wait for answers, by number."""
+        """The requests about offers that wait for answers, by request number."""
         self._last_inquiry_number = 0
 
     def handle(self, message: OffersWanted | OffersRequest | OffersReply, sender: ActorAddress) -> None:
-        """Begin an inquiry, or add an answer to one."""
+        """Forward a new request about offers to the child actors, or record a child's answer."""
         match message:
             case OffersWanted():
                 self._ask_for_agent(message)
@@ -74,7 +83,7 @@ class OfferInquiries:
         self.wake()
 
     def wake(self) -> None:
-        """Reply to the requests that have all answers, or whose time is over."""
+        """Reply to the requests about offers that have all their answers or have timed out."""
         now = self._owner.env.clock()
         for number in [number for number, pending in self._pending_inquiries.items() if pending.inquiry.is_over(now)]:
             pending = self._pending_inquiries.pop(number)
@@ -117,7 +126,7 @@ class OfferInquiries:
         self._ask_children(request, supervisor, names, timeout_s=AGENT_INQUIRY_TIMEOUT_S)
 
     def _list_leaving_addresses(self, service: str) -> tuple[str, ...]:
-        """Return the addresses at which a service ends with the commit of the current change."""
+        """Return the addresses of a service's members that the current change will remove when it commits."""
         changes = self._plans.changes
         old = {
             name

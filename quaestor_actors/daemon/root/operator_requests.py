@@ -1,4 +1,4 @@
-"""The part of the root that passes operators' requests on: to the agents, the launcher, or the child that knows."""
+"""Forwards operators' requests from the root to the agents, the launcher or the responsible actor."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ from quaestor_actors.daemon.root.updates import UpdateSender
 
 
 class OperatorRequests:
-    """Passes each request to the actor that handles it, and answers in its place if that does not run."""
+    """Forwards each operator request to the actor that handles it, or replies itself if that actor is down."""
 
     def __init__(
         self,
@@ -54,7 +54,10 @@ class OperatorRequests:
         commands: PendingCommands,
         directory: Path,
     ) -> None:
-        """`members` is the root's view of all members, which it keeps current; `directory` is the runtime directory."""
+        """Store the root's components to which requests are forwarded.
+
+        `members` is the root's view of all members, which the root keeps current. `directory` is the runtime directory.
+        """
         self._owner = owner
         self._plans = plans
         self._children = children
@@ -81,7 +84,7 @@ class OperatorRequests:
         return CommandReply(request_id=request.request_id, members=chosen.members, unknown=chosen.unknown_selectors)
 
     def restart_etcd(self, reason: str) -> None:
-        """Restart this host's etcd for its keeper, with an operator's command."""
+        """Restart this host's etcd at the keeper's request, as if an operator had commanded it."""
         # An etcd that does not run does the same at its next start, and one that an operator has stopped stays so.
         member = self._members.get(ETCD_MEMBER)
         if member is not None and member.pid is not None and member.state != MemberState.STOPPING:
@@ -91,7 +94,7 @@ class OperatorRequests:
             )
 
     def forward_to_launcher(self, request: ReloadRequest | ConfigurationRequest, sender: ActorAddress) -> None:
-        """Pass on a request to read the configuration."""
+        """Forward an operator's request to change the configuration to the launcher."""
         if isinstance(request, ReloadRequest):
             # An earlier version sends fewer fields.
             fill_missing_fields(request)
@@ -106,11 +109,11 @@ class OperatorRequests:
             self._owner.send(sender, ConfigurationReply(request_id=request.request_id, refusal=refusal))
 
     def forward_to_registry(self, request: RegistryRequest, sender: ActorAddress) -> None:
-        """Pass on a request for the registrations."""
+        """Forward a request for the list of registrations to the registry."""
         self._children.send(REGISTRY, ListRegistrations(request_id=request.request_id, reply_to=sender))
 
     def forward_to_balancers(self, request: LoadsRequest | XdsClientsRequest, sender: ActorAddress) -> None:
-        """Pass on a request for the loads or the xDS clients."""
+        """Forward a request for members' loads or for the xDS clients to the balancers."""
         if isinstance(request, LoadsRequest):
             self._request_loads(request, sender)
         elif running := self._children.list_addresses(self._plans.balancers):
@@ -140,14 +143,14 @@ class OperatorRequests:
     def forward_to_hosts_actor(
         self, request: HostsRequest | EventsRequest | OutputRequest, sender: ActorAddress
     ) -> None:
-        """Pass on a request that concerns other hosts, or comes from one."""
+        """Forward a request that concerns other hosts, or comes from one, to the hosts actor."""
         if (hosts := self._children.find_address(HOSTS)) is not None:
             self._owner.send(hosts, ForwardedRequest(request=request, reply_to=sender))
         elif isinstance(request, HostsRequest):
             self._owner.send(sender, HostsReply(request_id=request.request_id))
 
     def forward_to_observer(self, request: ObservationRequest | UsageRequest, sender: ActorAddress) -> None:
-        """Pass on a request for what the API's observer has recorded."""
+        """Forward a request for the host's recorded state or resource usage to the API actor's observer."""
         if (api := self._children.find_address(API)) is not None:
             self._owner.send(api, ForwardedRequest(request=request, reply_to=sender))
         elif isinstance(request, UsageRequest):

@@ -1,4 +1,4 @@
-"""Commands for members that an agent's supervisor has not confirmed yet. If it ends, its successor gets them."""
+"""Keeps operator commands until a supervisor confirms them, to resend them if the supervisor restarts."""
 
 from __future__ import annotations
 
@@ -15,19 +15,19 @@ _RESTART_COMMANDS = frozenset({MemberCommand.RESTART, MemberCommand.RESTART_ROLL
 class _PendingCommand:
     command: CommandMembers
     incarnations: Mapping[str, int]
-    """The incarnations of the command's members when the operator gave it."""
+    """The incarnation of each of the command's members at the time when the operator gave the command."""
 
 
 class PendingCommands:
-    """The unconfirmed commands of each supervisor."""
+    """The operator commands that each agent's supervisor has not confirmed yet."""
 
     def __init__(self) -> None:
-        """Begin without any."""
+        """Create an empty collection of pending commands."""
         self._commands_by_supervisor: dict[str, list[_PendingCommand]] = {}
         self._last_command_number = 0
 
     def add(self, supervisor: str, command: CommandMembers, members: Mapping[str, MemberView]) -> CommandMembers:
-        """Remember a command; return it with its number."""
+        """Store a command until its supervisor confirms it, and return it with its sequence number set."""
         self._last_command_number += 1
         command = replace(command, number=self._last_command_number)
         incarnations = {name: members[name].incarnation for name in command.members if name in members}
@@ -37,7 +37,7 @@ class PendingCommands:
         return command
 
     def acknowledge(self, supervisor: str, number: int) -> None:
-        """Forget the commands up to this number."""
+        """Drop a supervisor's pending commands up to the sequence number that it has confirmed."""
         if left := [
             pending for pending in self._commands_by_supervisor.pop(supervisor, ()) if pending.command.number > number
         ]:
@@ -57,7 +57,7 @@ class PendingCommands:
         ]
 
     def retain_supervisors(self, supervisors: set[str]) -> None:
-        """Forget the commands for all other supervisors, which are gone for good."""
+        """Drop the pending commands of all supervisors except the given ones, as the others are gone for good."""
         self._commands_by_supervisor = {
             name: pending for name, pending in self._commands_by_supervisor.items() if name in supervisors
         }

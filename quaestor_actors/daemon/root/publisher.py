@@ -1,4 +1,4 @@
-"""The part of the root that publishes the state of the tree: as a whole on request, and its changes to followers."""
+"""Publishes the state of the supervision tree, in full on request and as changes to subscribers."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from quaestor_actors.daemon.root.view import RootView
 
 
 class TreePublisher:
-    """Answers status requests, and sends the changes of the view to the followers and the coordinator."""
+    """Answers status requests, and sends changes of the tree's state to subscribers and the coordinator."""
 
     def __init__(
         self,
@@ -35,10 +35,16 @@ class TreePublisher:
         self._order = order
         self._floating_agents = floating_agents
         self._status_requests: list[tuple[str, ActorAddress]] = []
-        """The status requests that wait until the supervisors' carrier has answered, or is late."""
+        """The status requests that wait for the result of a liveness check of the supervisors' carrier.
+
+        They are answered when the carrier has answered, or is late.
+        """
 
     def queue_status_request(self, request: StatusRequest, sender: ActorAddress) -> None:
-        """Make sure that the supervisors and the prober still work before their reports are passed on."""
+        """Queue a status request, and ping the supervisors' carrier and the prober to check that they work.
+
+        Their reports are passed on only after that.
+        """
         self._status_requests.append((request.request_id, sender))
         for name in (AGENTS, PROBER):
             child = self._children.state.children.get(name)
@@ -46,19 +52,19 @@ class TreePublisher:
                 self._children.check_liveness(name)
 
     def answer_status_requests(self) -> None:
-        """Answer the queued requests, unless the carrier or the prober has still to answer."""
+        """Answer the queued status requests, unless a ping of the carrier or the prober is still pending."""
         if self._status_requests and not self._view.awaits_answer:
             requests, self._status_requests, tree = self._status_requests, [], self._build_tree_view()
             for request_id, sender in requests:
                 self._owner.send(sender, StatusReply(request_id=request_id, tree=tree))
 
     def add_follower(self, name: str, address: ActorAddress) -> None:
-        """Send a child the whole tree now, and each change from now on."""
+        """Subscribe a child actor to the tree's changes, and send it the current state in full."""
         self._followers.add_child(name, address)
         self._owner.send(address, StatusReply(request_id="", tree=self._build_tree_view()))
 
     def publish_changes(self) -> None:
-        """Send what has changed since the last call."""
+        """Send the subscribers and the coordinator the changes of the tree since the last call."""
         self._followers.notify(self._view.remove_members_without_agent())
         self._followers.notify(self._view.detect_silent_actors())
         self._floating_agents.notify_coordinator(self._view.members)

@@ -1,4 +1,4 @@
-"""The part of the root that changes a running cluster: it plans, reloads and scales, and advances a change."""
+"""Plans, applies and advances changes of a running cluster's specification, including scaling."""
 
 from __future__ import annotations
 
@@ -25,7 +25,10 @@ from quaestor_actors.daemon.root.view import RootView
 
 
 class Reconfigurer:
-    """Finds the next specification, tells the launcher, and hands it to the `SpecApplier`."""
+    """Handles the root's requests to plan, reload and scale, and advances the resulting changes.
+
+    It finds the next specification, tells the launcher, and hands the specification to the `SpecApplier`.
+    """
 
     def __init__(
         self,
@@ -48,7 +51,7 @@ class Reconfigurer:
         self._floating_agents = floating_agents
         self._applier = applier
         self._reloads_received = 0
-        """The number of `ReloadSpec` messages received."""
+        """The number of new specifications (`ReloadSpec` messages) that the root has received."""
 
     def plan(self, request: PlanRequest, ports: PortOperations) -> PlanReply:
         """Return what a specification would change."""
@@ -59,7 +62,7 @@ class Reconfigurer:
         return PlanReply(request_id=request.request_id, plan=planned.plan)
 
     def reload(self, message: ReloadSpec) -> None:
-        """Put the launcher's specification in force, unless its plan refuses it."""
+        """Put a specification from the launcher in force, unless its plan says that the change is refused."""
         self._reloads_received += 1
         if not message.is_same_spec:
             self._view.reloads += 1
@@ -91,7 +94,7 @@ class Reconfigurer:
         return ScaleReply(request_id=request.request_id, plan=scaled.plan)
 
     def advance_change(self) -> None:
-        """Begin the next steps of a change, and tell the launcher how it has ended, as soon as it has."""
+        """Start the next steps of the configuration change, and send the launcher the verdict once there is one."""
         if self._children.state.is_stopping:
             return
         if self._changes.forget_finished_runs(self._order.state, self._view.members):
@@ -108,6 +111,6 @@ class Reconfigurer:
             self.publish_configuration(current)
 
     def publish_configuration(self, configuration: ConfigurationView) -> None:
-        """Publish the state of the last configuration, with the step that its change has reached."""
+        """Publish the latest configuration's state to subscribers, with the current step of its change."""
         step = self._changes.describe_step(configuration.number) or ""
         self._followers.notify(self._view.set_configuration(replace(configuration, step=step)))

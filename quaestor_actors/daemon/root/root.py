@@ -1,6 +1,6 @@
-"""The root actor: it supervises everything that the cluster runs on this machine, and answers operators.
+"""The root actor, which supervises everything that a cluster runs on one host, and answers operators.
 
-It only dispatches. Each message goes to a part, which owns its state.
+It only dispatches. Each message goes to a component, which owns its state.
 """
 
 # ruff: noqa: PLW0108 - each lambda refers to a part that is created later
@@ -66,14 +66,14 @@ class RootSupervisor(ProcessActor):
     """Supervises the registry, the balancers, the agents' supervisors and the other actors of the tree."""
 
     def __init__(self) -> None:
-        """Create the root without its parts; StartRoot brings the specification."""
+        """Create the root actor without its components, which are built when `StartRoot` arrives."""
         super().__init__()
         self._has_parts = False
         self._has_changed = False
-        """Whether something has changed that the launcher, the coordinator or the registry may have to know."""
+        """Whether there are changes that the launcher, the coordinator or the registry may have to be told."""
 
     def receive(self, message: object, sender: ActorAddress) -> None:  # noqa: C901, PLR0912, PLR0915 - a table
-        """Hand a message to the part that handles it."""
+        """Dispatch a message to the component of the root that handles it."""
         match message:
             # From the launcher
             case StartRoot():
@@ -132,7 +132,7 @@ class RootSupervisor(ProcessActor):
                 self.log.warning("unexpected message %s", type(message).__name__)
 
     def on_wake(self, key: str) -> None:
-        """Hand a wakeup to the part that has asked for it."""
+        """Dispatch an expired timer to the component of the root that set it."""
         match key:
             case root_view.WAKE_KEY:
                 self._mark_changed()
@@ -144,7 +144,10 @@ class RootSupervisor(ProcessActor):
                 self._children.wake()
 
     def on_messages_handled(self) -> None:
-        """Publish the changes of all messages that came together: hundreds of agents report at the same time."""
+        """Publish the changes from a whole batch of messages at once.
+
+        Hundreds of agents may report at the same time.
+        """
         if not self._has_parts:
             return
         while self._has_changed:
@@ -157,7 +160,7 @@ class RootSupervisor(ProcessActor):
         self._publisher.answer_status_requests()
 
     def on_crash(self, _reason: str) -> None:
-        """Publish the last changes: they may be the cause."""
+        """Publish the last changes before the root exits, because they may explain the crash."""
         self.on_messages_handled()
 
     def on_log_level(self, message: SetLogLevel) -> None:
@@ -180,7 +183,7 @@ class RootSupervisor(ProcessActor):
         self.send(launcher, ActorReady(identity=self.identity, pid=os.getpid()))
 
     def _create_parts(self, start: StartRoot) -> ChildPlans:
-        """Create each part from earlier ones, and return the plans of the children."""
+        """Create the root's components, and return the planner of its child actors."""
         events, commands = self._events, PendingCommands()
         plans = ChildPlans(start, may_agent_start=lambda agent: self._order.may_start(agent))
         self._children = children = ChildActors(

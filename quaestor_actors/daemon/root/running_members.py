@@ -1,4 +1,7 @@
-"""Describes this host's members for planning a change. The root and the launcher both plan, and must agree."""
+"""Describes this host's members as the input for planning a configuration change.
+
+The root actor and the launcher both compute the plan, and must agree.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ if TYPE_CHECKING:
 def describe_members(
     members: Iterable[MemberView], completed_agents: Container[str], new_spec: ClusterSpec, ports: PortOperations
 ) -> dict[str, RunningMember]:
-    """Return the facts about each member that a plan needs, by name.
+    """Return the facts about each member that the plan of a configuration change needs, by member name.
 
     Args:
         members: the members as their supervisors have reported them.
@@ -55,6 +58,6 @@ def _can_share_port(member: MemberView, agent: AgentSpec, ports: PortOperations)
     try:
         account = look_up_account(build_launch_spec(agent, 1))
     except SpawnError:
-        # The successor's start reports that, and stops nothing.
+        # The start of the successor reports this error, and stops nothing.
         return True
     return ports.can_be_shared(agent.host_name, member.port, uid=None if account is None else account.uid)

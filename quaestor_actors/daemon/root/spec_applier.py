@@ -1,4 +1,4 @@
-"""The part of the root that puts a specification in force: it creates, configures, replaces and removes children."""
+"""Puts a cluster specification in force by creating, configuring, replacing and removing the root's child actors."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ _REPLACEMENT_REASON = "its configuration changed"
 
 
 class SpecApplier:
-    """Brings the children, and the root's records of them, into line with a specification."""
+    """Updates the root's child actors, and its records of them, to match a cluster specification."""
 
     def __init__(
         self,
@@ -60,7 +60,10 @@ class SpecApplier:
         self._commands = commands
 
     def apply(self, desired_spec: ClusterSpec, change: ConfigurationChange | None, *, by: str = "") -> None:
-        """Work towards a specification from now on; `by` is the operator who has scaled an agent."""
+        """Start bringing the cluster into line with a desired specification.
+
+        `by` is the operator who has scaled an agent.
+        """
         before, balancers_before, actors_before = self._plans.spec, self._plans.balancers, self._plans.user_actors
         plans_before = {name: self._plans.build_agent_plan(name) for name in self._plans.agents}
         self._changes.set_desired_spec(desired_spec, change, self._order.state)
@@ -84,12 +87,15 @@ class SpecApplier:
         self.apply(with_all_members_killed(self._changes.desired_spec), change)
 
     def update_hold_reasons(self) -> set[str]:
-        """Update why agents must wait; return those that have begun or ceased to."""
+        """Update the reasons why agents must wait, and return the agents that have begun or ceased to wait."""
         supervisors = chain(self._children.state.children, self._plans.agents)
         return self._changes.update_hold_reasons(self._order.state, map(parse_supervisor_name, supervisors))
 
     def send_plan(self, plan: AgentPlan, *, by: str = "") -> None:
-        """Send an agent its plan. A supervisor that is being created gets it when it has started."""
+        """Send an agent's plan to its supervisor.
+
+        A supervisor that is being created gets the plan when it has started.
+        """
         self._children.send(format_supervisor_name(plan.spec.agent_type), ConfigureAgent(plan=plan, by=by))
         self._floating_agents.send_job_record(plan.spec.agent_type)
 

@@ -1,4 +1,4 @@
-"""Sends the root's updates to the followers of the tree, no faster than each of them reads.
+"""Sends the changes of the supervision tree to their subscribers, no faster than each subscriber reads.
 
 On a busy machine each message costs two processes a time slice on a CPU, and hundreds of agents report changes faster
 than that. So the root merges all changes that come before a receiver has taken the last message.
@@ -16,21 +16,24 @@ from quaestor_actors.actors.messages.launcher import TreeChanged
 
 _LAUNCHER_WAKE_KEY = "launcher"
 RETRY_S = 0.02
-"""The time between two checks whether the receiver has taken the last message."""
+"""The seconds between two checks whether the receiver has read the last message."""
 
 
 class UpdateSender:
     """Sends the root's messages to one receiver in order, and merges changes while the receiver is busy."""
 
     def __init__(self, owner: TreeActor, receiver: ActorAddress, *, key: str) -> None:
-        """Begin without changes. The owner calls `wake` for this key."""
+        """Start with no unsent changes.
+
+        The owner calls `wake` when its wakeup with `key` is due.
+        """
         self._owner = owner
         self._receiver = receiver
         self._key = key
         self._unsent_changes: list[TreeChanged] = []
 
     def notify(self, change: TreeChanged) -> None:
-        """Send a change, now or soon."""
+        """Send a change of the tree to the receiver, or queue it while the receiver is busy."""
         if self._unsent_changes and (merged := _merge_changes(self._unsent_changes[-1], change)) is not None:
             self._unsent_changes[-1] = merged
         else:
@@ -38,12 +41,12 @@ class UpdateSender:
         self.wake()
 
     def send(self, message: object) -> None:
-        """Send any other message, after all earlier changes."""
+        """Send a message that is not a tree change, after all queued changes."""
         self._flush()
         self._owner.send(self._receiver, message)
 
     def wake(self) -> None:
-        """Send the changes if the receiver has taken the last message; else try again soon."""
+        """Send the queued changes if the receiver has read the last message, or else schedule a retry."""
         env = self._owner.env
         if not self._unsent_changes or env.has_delivered_all(self._owner, self._receiver):
             self._flush()
@@ -57,36 +60,45 @@ class UpdateSender:
 
 
 class TreeFollowers:
-    """The receivers of the tree's changes: the launcher, which is the root's parent, and children that have asked."""
+    """The receivers of the supervision tree's changes: the launcher, and the child actors that have subscribed.
+
+    The launcher is the root's parent.
+    """
 
     def __init__(self, owner: TreeActor, children: ChildActors) -> None:
         self._owner = owner
         self._children = children
         self.launcher = UpdateSender(owner, owner.parent, key=_LAUNCHER_WAKE_KEY)
         self._senders: dict[str, UpdateSender] = {}
-        """The senders for the children that follow the tree, by the child's name, which is also the wakeup's key."""
+        """The sender for each subscribed child actor, by the child's name.
+
+        The name is also the key of the sender's wakeup.
+        """
 
     def add_child(self, name: str, address: ActorAddress) -> None:
-        """Send a child each change from now on."""
+        """Subscribe a child actor to all future changes of the tree."""
         self._senders[name] = UpdateSender(self._owner, address, key=name)
 
     def remove_ended_children(self) -> None:
-        """Forget the children that no longer run. Their next incarnations ask again."""
+        """Unsubscribe the child actors that no longer run.
+
+        Their next incarnations subscribe again.
+        """
         self._senders = {name: each for name, each in self._senders.items() if self._children.find_address(name)}
 
     def notify(self, change: TreeChanged | None) -> None:
-        """Send all followers a change, if there is one."""
+        """Send a change of the tree to all subscribers, unless it is None."""
         if change is not None:
             for sender in (self.launcher, *self._senders.values()):
                 sender.notify(change)
 
     def send_to_children(self, message: object) -> None:
-        """Send any other message to the children that follow the tree."""
+        """Send a message that is not a tree change to all subscribed child actors."""
         for sender in self._senders.values():
             sender.send(message)
 
     def wake(self, key: str) -> bool:
-        """Send the changes that a follower was too busy for; return whether the key is that of a follower."""
+        """Retry the queued changes of the subscriber with this wakeup key, and return whether there is one."""
         sender = self.launcher if key == _LAUNCHER_WAKE_KEY else self._senders.get(key)
         if sender is not None:
             sender.wake()
@@ -94,7 +106,10 @@ class TreeFollowers:
 
 
 def _merge_changes(before: TreeChanged, after: TreeChanged) -> TreeChanged | None:
-    """Return both changes as one; None if that would lose their order, as removals apply after `members`."""
+    """Merge two tree changes into one, or return None if that would lose their order.
+
+    The order can be lost because removals apply after `members`.
+    """
     if before.removed_members and {member.member for member in after.members} & set(before.removed_members):
         return None
     return replace(

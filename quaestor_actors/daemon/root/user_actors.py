@@ -1,4 +1,4 @@
-"""The user actors of a root: it answers where they are, reports their state, and replaces those that have changed."""
+"""Manages the user-defined actors of a root: finds them, reports their state, and replaces changed ones."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class UserActorManager:
     """Locates, reports and replaces the user actors of one root."""
 
     def __init__(self, owner: TreeActor, plans: ChildPlans, children: ChildActors) -> None:
-        """Keep references to parts of the root, which changes them."""
+        """Keep references to the root's plans and children, which the root itself updates."""
         self._owner = owner
         self._plans = plans
         self._children = children
@@ -43,7 +43,9 @@ class UserActorManager:
             self._owner.send(sender, self._locate_on_this_host(message.name, message.request_id))
 
     def build_agent_reports(self, cluster: ClusterAgents) -> list[AgentReported]:
-        """Return the changes of user actors as reports of agents, which is how `core.tree.cluster_agents` treats them.
+        """Return an agent report for each user actor whose phase has changed.
+
+        `core.tree.cluster_agents` treats user actors as agents.
 
         Args:
             cluster: the last known state.
@@ -62,7 +64,7 @@ class UserActorManager:
         return changes
 
     def restart_actor(self, name: str, reason: str) -> bool:
-        """Replace a user actor; return whether there is one of this name."""
+        """Restart the user actor of this name, and return whether it exists."""
         if name not in select_local_actors(self._plans.spec):
             return False
         self._children.replace(format_user_actor_name(name), reason)

@@ -1,4 +1,4 @@
-"""The root's view of the tree for status output, and the part of it that the launcher knows already."""
+"""Builds the root's view of the supervision tree for status output, and tracks what the launcher already knows."""
 
 from __future__ import annotations
 
@@ -44,11 +44,17 @@ from quaestor_actors.daemon.root.events import RootEventRecorder
 
 WAKE_KEY = "silence"
 _ETCD_WAIT_STATES = frozenset({MemberState.STARTING, MemberState.SERVING, MemberState.BACKING_OFF, MemberState.FAILED})
-"""The states in which etcd's member shows the keeper's reason. Without a majority, etcd still passes its check."""
+"""The states in which the etcd member displays the keeper's reason instead of its own.
+
+Without a majority, etcd still passes its health check.
+"""
 
 
 class RootView:
-    """The last reports of the root's children. It records the events that they imply, and decides nothing."""
+    """Stores the latest reports of the root's child actors, and builds status views from them.
+
+    It records the events that the reports imply, and decides nothing.
+    """
 
     def __init__(
         self,
@@ -58,7 +64,7 @@ class RootView:
         events: RootEventRecorder,
         configuration: ConfigurationView | None,
     ) -> None:
-        """Begin with the state of the last configuration, and without reports."""
+        """Start with the status of the latest configuration, and with no reports."""
         self._root = root
         self._plans = plans
         self._children = children
@@ -82,7 +88,7 @@ class RootView:
         self._published_actors: dict[str, ActorView] = {}
         self._published_agents: dict[str, AgentView] = {}
         self._last_children: Mapping[str, ChildActor] = {}
-        """The children from which the last views were made, to find those that have changed."""
+        """The child actors as they were when the last views were built, for detecting changes."""
         self._last_agents: dict[str, tuple[TrackedAgent, AgentSpec]] = {}
         self._version = get_package_version()
         self._started_at = root.env.wall_clock()
@@ -116,7 +122,10 @@ class RootView:
         return TreeChanged(locations=message.locations)
 
     def apply_registry_report(self, registry: RegistryView) -> TreeChanged | None:
-        """Apply a report of the registry; return the change, unless only numbers have changed: they always do."""
+        """Store the registry's report, and return it as a tree change, or None if only its counters changed.
+
+        The counters change all the time.
+        """
         before, self._registry = self._registry, registry
         if before is not None and _summarize_registry(before) == _summarize_registry(registry):
             return None
@@ -124,19 +133,22 @@ class RootView:
         return TreeChanged(registry=registry)
 
     def apply_port_report(self, message: PortReported) -> TreeChanged:
-        """Return the announcement of where an actor listens, or of why it cannot."""
+        """Return a tree change that announces where an actor listens, or why it cannot listen."""
         if message.error:
             self._events.record_listen_error(message.name, message.error)
         return TreeChanged(announcements=(message.error or f"{message.name} on {message.address}",))
 
     def set_configuration(self, configuration: ConfigurationView) -> TreeChanged:
-        """Store the state of the last configuration, and return the change."""
+        """Store the status of the latest configuration, and return it as a tree change."""
         self._events.record_configuration_result(self.configuration, configuration)
         self.configuration = configuration
         return TreeChanged(configuration=configuration)
 
     def detect_silent_actors(self) -> TreeChanged | None:
-        """Return the members that have become unknown, or known again. The root gets `WAKE_KEY` when this is due."""
+        """Check for unresponsive actors, and return the members whose state became unknown or known again.
+
+        The root gets the wakeup `WAKE_KEY` when the next check is due.
+        """
         children = self._children.state.children
         if not children.keys() >= self._reporter_incarnations.keys():
             self._reporter_incarnations = {
@@ -174,7 +186,7 @@ class RootView:
 
     @property
     def awaits_answer(self) -> bool:
-        """Whether the supervisors' carrier or the prober has just been asked whether it works."""
+        """Whether a liveness check of the supervisors' process or of the prober is awaiting its reply."""
         return self._carrier_silence.awaits_answer or self._prober_silence.awaits_answer
 
     def _depends_on_prober(self, member: MemberView) -> bool:
@@ -197,7 +209,7 @@ class RootView:
         return member
 
     def set_etcd_wait_reason(self, reason: str) -> TreeChanged | None:
-        """Store why this host's etcd does not serve, and return the change of its member."""
+        """Store why this host's etcd does not serve, and return the etcd member's update as a tree change."""
         self._etcd_wait_reason = reason
         member = self.members.get(ETCD_MEMBER)
         return None if member is None else TreeChanged(members=(self._with_supervisor_status(member),))
@@ -209,7 +221,7 @@ class RootView:
             self._recent_restarts.pop(name, None)
 
     def remove_members_without_agent(self) -> TreeChanged | None:
-        """Remove members whose supervisor is gone for good; return the change, if there were any."""
+        """Remove the members whose supervisor is gone for good, and return the tree change, if any."""
         agents = self._children.state.children
         if agents.keys() >= self._last_children.keys():
             return None
@@ -261,10 +273,10 @@ class RootView:
         changed = []
         for name, (agent, spec) in self._last_agents.items():
             known = before.get(name)
-            # A closed agent is checked in any case: what it waits for depends on other agents.
+            # An agent that may not start yet is always checked, because what it waits for depends on other agents.
             if agent.may_start and known is not None and known[0] is agent and known[1] is spec:
                 continue
-            # New times alone are no change. They are shown to those who ask for the tree.
+            # New times alone are not a change. They appear only when someone requests the whole tree.
             new = replace(self._build_agent_view(agents, name, spec), recent_restarts=(), settles_at=None)
             if self._published_agents.get(name) != new:
                 changed.append(new)

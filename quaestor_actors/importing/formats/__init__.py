@@ -1,1 +1,1 @@
-"""Reads the file formats of other tools into trees that know the line of each value."""
+"""Parsers for the file formats of other tools, which record the source line of each value."""

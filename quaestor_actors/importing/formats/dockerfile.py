@@ -1,4 +1,4 @@
-"""Reads from a Dockerfile what its image runs."""
+"""Reads an image's command, working directory and environment variables from its Dockerfile."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ from quaestor_actors.importing.source import Origin, SourceFile
 
 @dataclass(slots=True)
 class DockerImage:
-    """The command of an image, and its directory."""
+    """The command, working directory and environment variables that a Dockerfile defines."""
 
     entrypoint: list[str] = field(default_factory=list)
     command: list[str] = field(default_factory=list)
     directory: str = ""
     variables: dict[str, tuple[str | None, Origin]] = field(default_factory=dict)
-    """The variables of ENV, each with its line. None stands for a value that only the build knows."""
+    """The value and source line of each ENV variable. The value is None if only the build knows it."""
     base: str = ""
-    """The image from which its first stage is built."""
+    """The name of the base image from which the first build stage starts."""
 
 
 def read_dockerfile(source: SourceFile, target: str = "") -> DockerImage:
-    """Return the image of the named stage, or of the last one."""
+    """Parse a Dockerfile, and return the settings of the build stage `target` or else the last stage."""
     stages: dict[str, DockerImage] = {}
     image = DockerImage()
     for found in re.finditer(r"(?im)^[ \t]*([a-z]+)[ \t]+((?:.*\\[ \t]*\n(?:[ \t]*#.*\n)*)*.*)", source.text):
@@ -48,7 +48,7 @@ def read_dockerfile(source: SourceFile, target: str = "") -> DockerImage:
 
 
 def _parse_env_instruction(text: str) -> dict[str, str | None]:
-    """Return the variables of `A=1 B=2`, or of `A 1`."""
+    """Parse the variables of an ENV instruction in the form `A=1 B=2` or `A 1`."""
     try:
         words = shlex.split(text)
     except ValueError:

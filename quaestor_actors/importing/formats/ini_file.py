@@ -11,7 +11,7 @@ from quaestor_actors.importing.source import Origin, SourceFile
 
 
 class _LineTrackingParser(configparser.RawConfigParser):
-    """An INI parser that puts the line number before the name of each option."""
+    """An INI parser that records line numbers by prefixing each option's name with its line number."""
 
     def __init__(self) -> None:
         # With this default section, [DEFAULT] is a section like any other.
@@ -30,7 +30,7 @@ class _LineTrackingParser(configparser.RawConfigParser):
 
 
 def read_ini(source: SourceFile) -> dict[str, SettingNode]:
-    """Return the sections of a file, each a mapping of texts.
+    """Parse an INI file into a settings node for each section.
 
     Raises:
         ConfigError: a line is neither a section nor a setting.

@@ -1,4 +1,4 @@
-"""Finds what a JavaScript file exports, from its syntax tree alone. Nothing of the file runs.
+"""Evaluates the exports of a JavaScript file statically, from its syntax tree, without running it.
 
 It follows constants, literals, spreads, simple functions and the usual helpers for paths and variables. Every other
 expression is `Unknown`.
@@ -46,7 +46,7 @@ class JavaScriptModule:
 
     exported_value: SettingNode
     skipped_statements: tuple[Origin, ...]
-    """The statements whose effect is unknown."""
+    """The source lines of the statements that the static evaluation could not interpret."""
     dotenv: str
     """The dotenv file that the module loads; empty if it loads none."""
 
@@ -58,7 +58,9 @@ class _Function:
 
 
 def read_javascript(source: SourceFile, *, is_expression: bool = False) -> JavaScriptModule:
-    """Return what a file exports. With `is_expression` the file is one value, as in JSON with comments.
+    """Statically evaluate a JavaScript file, and return what it exports.
+
+    With `is_expression` the file is one value, as in JSON with comments.
 
     Raises:
         ConfigError: the file is not JavaScript, or takes too many steps.
@@ -156,13 +158,13 @@ class _StaticEvaluator:
         return None
 
     def _invalidate_variables(self, statement: SyntaxNode, scope: Scope) -> None:
-        """Mark the variables as unknown that a skipped statement may assign to."""
+        """Mark as unknown every variable that a skipped statement may assign to."""
         for each in _walk_tree(statement):
             if each.type.endswith("assignment_expression") and (name := _get_source_text(each.children[0])) in scope:
                 scope[name] = UNKNOWN
 
     def _evaluate_statement(self, statement: SyntaxNode, scope: Scope) -> bool:
-        """Evaluate one statement; return whether its effect is known."""
+        """Evaluate one statement, and return whether its effect could be determined."""
         match statement.type:
             case "lexical_declaration" | "variable_declaration":
                 for each in _list_children(statement):
@@ -202,7 +204,7 @@ class _StaticEvaluator:
         return Builtin(name.removeprefix("node:")) if is_known else UNKNOWN
 
     def _bind_pattern(self, pattern: SyntaxNode, value: Any, scope: Scope) -> None:
-        """Give the names of a declaration or a parameter their values."""
+        """Bind the names in a declaration or parameter to their values, including destructuring patterns."""
         match pattern.type, _list_children(pattern):
             case "identifier" | "shorthand_property_identifier_pattern", _:
                 scope[_get_source_text(pattern)] = value
@@ -283,7 +285,10 @@ class _StaticEvaluator:
         return entries
 
     def _evaluate_entry(self, part: SyntaxNode, scope: Scope) -> tuple[str | None, Any]:
-        """Return the name and the value of an entry of an object. Without a name, the value is to be spread."""
+        """Evaluate one entry of an object literal, and return its name and value.
+
+        The name is None if the value is to be spread.
+        """
         match part.type, _list_children(part):
             case "shorthand_property_identifier", _:
                 return _get_source_text(part), scope.get(_get_source_text(part), UNKNOWN)
@@ -300,7 +305,7 @@ class _StaticEvaluator:
                 return None, UNKNOWN
 
     def _evaluate_property_name(self, syntax: SyntaxNode, scope: Scope) -> str | None:
-        """Return the name after the dot, or in the brackets."""
+        """Return the name of the accessed property in `a.name` or `a["name"]`."""
         if syntax.type == "member_expression":
             return _get_source_text(syntax.child_by_field_name("property"))
         return to_text(self._evaluate_field(syntax, "index", scope))

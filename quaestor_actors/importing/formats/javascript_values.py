@@ -1,4 +1,4 @@
-"""The operators and the built-in functions of JavaScript that configurations use, on values that may be unknown."""
+"""Evaluates the JavaScript operators and built-ins that configurations use, allowing unknown values."""
 
 from __future__ import annotations
 
@@ -26,38 +26,41 @@ _ESCAPES: Final = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "f": "\f", "v": "
 
 @dataclass(frozen=True, slots=True)
 class Builtin:
-    """An object or a function of Node.js, by its name: `path.join`."""
+    """A reference to a built-in object or function of Node.js by its name, such as `path.join`."""
 
     name: str
 
 
 class _NumericPlaceholder(str):
-    """A text with placeholders that stands for a number: `+` does not concatenate it with another number."""
+    """A string with variable placeholders that stands for a JavaScript number.
+
+    `+` does not concatenate it with another number.
+    """
 
     __slots__ = ()
 
 
 def to_text(value: Any) -> str | None:
-    """Convert a string, a number or a boolean to text; return None for any other value."""
+    """Convert a string, a number or a boolean to text, or return None for any other value."""
     return as_text(SettingNode(value, Origin(Path()))) if isinstance(value, str | float | bool) else None
 
 
 def decode_escape(escape: str) -> str | None:
-    """Return the character of an escape sequence; None if it cannot be passed to a program."""
+    """Decode a JavaScript escape sequence, or return None if the character cannot be passed to a program."""
     if code := re.fullmatch(r"\\[xu]\{?([0-9a-fA-F]+)\}?", escape):
         return chr(int(code[1], 16)) if 0 < int(code[1], 16) <= ord("\U0010ffff") else None
     return None if escape[1].isdigit() else _ESCAPES.get(escape[1], escape[1])
 
 
 def is_truthy(value: Any) -> bool | None:
-    """Return whether a value counts as true; None: that is unknown."""
+    """Return whether a value is truthy in JavaScript, or None if that cannot be determined."""
     if value is UNKNOWN or (isinstance(value, str) and has_placeholders(value)):
         return None
     return isinstance(value, list | dict) or bool(value)
 
 
 def apply_logical_operator(left: Any, operator: str, right: Callable[[], Any]) -> Any:
-    """Return the result of `||`, `??` or `&&`."""
+    """Evaluate the JavaScript operator `||`, `??` or `&&`."""
     if operator != "&&" and isinstance(left, str) and (name := find_sole_variable(left)):
         default = right()
         placeholder = UNKNOWN if to_text(default) is None else _reference_env_variable(name, to_text(default))
@@ -74,7 +77,7 @@ def apply_logical_operator(left: Any, operator: str, right: Callable[[], Any]) -
 
 
 def apply_binary_operator(left: Any, operator: str, right: Any) -> Any:
-    """Return the result of arithmetic, of a comparison, or of joining texts."""
+    """Evaluate a JavaScript operator for arithmetic, comparison or string concatenation."""
     if isinstance(left, float) and isinstance(right, float) and operator in {"+", "-", "*", "/"}:
         return {"+": left + right, "-": left - right, "*": left * right, "/": left / right if right else UNKNOWN}[
             operator
@@ -97,7 +100,7 @@ def _reference_env_variable(name: str, default: str | None = None) -> str | Unkn
 
 
 def look_up_property(owner: Any, name: str, file: Path) -> Any:
-    """Return the value of `owner.name`, as evaluated in the given file."""
+    """Evaluate the JavaScript property access `owner.name` in the given file."""
     if isinstance(owner, dict):
         is_complete = not any(key.startswith("... (") for key in owner)
         return owner[name].value if name in owner else None if is_complete else UNKNOWN
@@ -117,7 +120,7 @@ def look_up_property(owner: Any, name: str, file: Path) -> Any:
 
 
 def call_builtin(function: Any, arguments: list[Any], file: Path) -> Any:
-    """Return the result of a built-in function that is called in the given file."""
+    """Evaluate a call of a Node.js built-in function in the given file."""
     name = function.name if isinstance(function, Builtin) else ""
     if name == "Object.assign" and arguments and all(isinstance(each, dict) for each in arguments):
         for each in arguments[1:]:

@@ -12,7 +12,10 @@ from quaestor_actors.importing.source import Origin, SourceFile
 _LIST_SETTINGS_PATTERN: Final = re.compile(
     r"Exec\w+|Environment(?:File)?|After|Before|Requires|Wants|On(?:Calendar|\w+Sec)|\w+By"
 )
-"""The pattern of settings whose lines add up to a list. An empty value clears the earlier ones."""
+"""The pattern of the systemd settings whose repeated lines add up to a list.
+
+An empty value clears the earlier ones.
+"""
 
 _WORD_PATTERN: Final = re.compile(r"""(?:"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|\\.|[^\s"'\\])+|(\S)""")
 _CHARACTER_PATTERN: Final = re.compile(r"""\\(?:x[0-9a-fA-F]{2}|[0-3][0-7]{2}|u[0-9a-fA-F]{4}|.)|.""")
@@ -20,7 +23,7 @@ _ESCAPES: Final = dict(zip("abfnrtvs\\\"';", "\a\b\f\n\r\t\v \\\"';", strict=Tru
 
 
 def read_unit(sources: Iterable[SourceFile]) -> dict[str, SettingNode]:
-    """Return the sections of a unit file with its drop-ins, each a mapping.
+    """Parse a systemd unit file and its drop-ins into a settings node for each section.
 
     Raises:
         ConfigError: a line is neither a section nor an assignment.
@@ -68,7 +71,7 @@ def _assign_setting(section: dict[str, SettingNode], name: str, node: SettingNod
 
 
 def split_raw_words(text: str) -> list[str]:
-    """Return the words of a value, still with their quotes and escapes.
+    """Split a unit file's value into words, keeping their quotes and escapes.
 
     Raises:
         ValueError: a quote is not closed.
@@ -80,7 +83,7 @@ def split_raw_words(text: str) -> list[str]:
 
 
 def unquote_word(word: str) -> str:
-    """Return a word without its quotes and escapes.
+    """Remove the quotes from a word of a unit file, and decode its escapes.
 
     Raises:
         ValueError: an escape gives a NUL or half a character.

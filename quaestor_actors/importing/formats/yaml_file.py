@@ -1,4 +1,4 @@
-"""Reads YAML and JSON, with anchors and merge keys, and lays the files of one project over each other."""
+"""Parses YAML and JSON files with anchors and merge keys, and merges a project's override files."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ from quaestor_actors.importing.settings import SettingNode
 from quaestor_actors.importing.source import Origin, SourceFile
 
 _REPLACING_TAGS: Final = frozenset({"!override", "!reset"})
-"""The tags with which a docker-compose value replaces that of an earlier file instead of merging with it."""
+"""The YAML tags that make a docker-compose value replace an earlier file's value instead of merging."""
 
 
 class ReplacementNode(SettingNode):
-    """A value that replaces that of an earlier file as a whole."""
+    """A setting that replaces the value from an earlier file instead of being merged with it."""
 
     __slots__ = ()
 
 
 def read_yaml(source: SourceFile) -> SettingNode:
-    """Return the tree of a file. All single values are texts.
+    """Parse a YAML file into a tree of settings, in which all scalars are strings.
 
     Raises:
         ConfigError: the file is not YAML.
@@ -104,7 +104,10 @@ class _YamlTreeBuilder:
 
 
 def add_override_file(files: Sequence[Path]) -> Sequence[Path]:
-    """Return the files of a project. One file with the usual name brings its `.override` file along."""
+    """Return the compose files with the matching `.override` file added if there is one.
+
+    It is added only to a single file with the usual name.
+    """
     if len(files) > 1 or files[0].stem not in {"compose", "docker-compose", "process-compose"}:
         return files
     others = (files[0].with_suffix(f".override.{ending}") for ending in ("yml", "yaml"))
@@ -114,7 +117,10 @@ def add_override_file(files: Sequence[Path]) -> Sequence[Path]:
 def merge_trees(
     below: SettingNode | None, above: SettingNode, *, concatenated_keys: Container[str], name: str = ""
 ) -> SettingNode:
-    """Merge one tree over another. Mappings merge by key, and the lists of the keys in `concatenated_keys` add up."""
+    """Merge one tree of settings over another.
+
+    Mappings merge by key, and the lists under the keys in `concatenated_keys` are concatenated.
+    """
     if below is None or isinstance(above, ReplacementNode):
         return above
     if above.value is None:

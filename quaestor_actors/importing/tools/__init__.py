@@ -1,1 +1,1 @@
-"""What the settings of each tool mean here: a module for each tool."""
+"""The translators from other tools' settings to quaestor's, with one module per tool."""

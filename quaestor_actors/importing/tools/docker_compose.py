@@ -1,4 +1,4 @@
-"""Translates the services of docker-compose into programs of this machine, which run without containers."""
+"""Translates docker-compose services into agents that run on this machine without containers."""
 
 from __future__ import annotations
 
@@ -52,7 +52,10 @@ _CONTAINER_ONLY_REASON: Final = "concerns containers, and the program runs witho
 
 
 def translate(files: Sequence[Path], result: ImportResult) -> None:
-    """Add the services of these files, each of which overrides those before it."""
+    """Translate the services in docker-compose files into agents, and add them to `result`.
+
+    Each file overrides those before it.
+    """
     dotenv_values = read_dotenv(result.sources, files[0].with_name(".env"))
     services: dict[str, SettingNode] = {}
     for file in add_override_file(files):
@@ -76,7 +79,7 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
 def _read_services(
     file: Path, result: ImportResult, dotenv_values: Mapping[str, str], before: tuple[Path, ...]
 ) -> dict[str, SettingNode]:
-    """Return the services of a file, with those that it includes and with the settings of those that they extend."""
+    """Read the services of a compose file, with `include` and `extends` resolved."""
     top = SourceSettings(
         read_yaml(result.sources.read(file)), result, expand=lambda text, _: interpolate_variables(text, dotenv_values)
     )
@@ -100,7 +103,7 @@ def _read_services(
 
 
 def _read_referenced_file(name: SettingNode, top: SourceSettings, result: ImportResult, before: Sequence[Path]) -> Path:
-    """Read the file that a value names, and return its path."""
+    """Read the file that an `include` or `extends` setting refers to, and return its path."""
     text = SourceSettings(SettingNode({"file": name}, name.origin), result).take_text("file") or ""
     file = make_absolute(name.origin.file.parent / text)
     if file in before:
@@ -116,7 +119,7 @@ def _read_referenced_file(name: SettingNode, top: SourceSettings, result: Import
 def _resolve_extends(
     node: SettingNode, top: SourceSettings, result: ImportResult, before: tuple[Origin, ...]
 ) -> SettingNode:
-    """Return a service with the settings of the service that it extends."""
+    """Return a service's settings merged over those of the service that it `extends`."""
     if not isinstance(node.value, dict) or (link := node.value.get("extends")) is None:
         return node
     fields = link.value if isinstance(link.value, dict) else {"service": link}
@@ -133,7 +136,7 @@ def _resolve_extends(
 
 
 def _take_command_words(settings: SourceSettings, name: str) -> list[str] | None:
-    """Return the words of a command; None: the service has none."""
+    """Return a service's command or entrypoint as a list of words, or None if it is not set."""
     if node := settings.take_node(name):
         with settings.guard_translation(name, node.origin):
             if isinstance(node.value, list):
@@ -145,7 +148,7 @@ def _take_command_words(settings: SourceSettings, name: str) -> list[str] | None
 def _read_image(
     agent: ImportedAgent, settings: SourceSettings, directory: Path, result: ImportResult
 ) -> tuple[DockerImage, str]:
-    """Return what the Dockerfile of a service says, and the directory from which its image is built."""
+    """Return the settings from a service's Dockerfile, and the directory of its build context."""
     node = settings.take_node("build")
     if node is None:
         return DockerImage(), str(directory)
@@ -170,14 +173,17 @@ def _read_image(
 
 
 def _take_image_name(settings: SourceSettings) -> str:
-    """Return the name of a service's image with the defaults of its variables, and warn about the image."""
+    """Return a service's image name, and warn that images are not supported.
+
+    Variables in the name are replaced by their defaults.
+    """
     node = settings.take_node("image")
     settings.add_warning("image", _NO_IMAGE_REASON)
     return re.sub(r"\$\{\w+:?-([^}]*)\}", r"\1", node.value) if node and isinstance(node.value, str) else ""
 
 
 def _take_mounts(settings: SourceSettings, directory: Path) -> dict[str, str]:
-    """Return the directories of this machine that a service mounts, by their paths in the container."""
+    """Return the host directory of each of a service's bind mounts, by its path in the container."""
     mounts = {}
     for item in settings.take_items("volumes"):
         if isinstance(item.value, dict):
@@ -193,7 +199,7 @@ def _take_mounts(settings: SourceSettings, directory: Path) -> dict[str, str]:
 
 
 def _find_host_path(path: str, mounts: Mapping[str, str]) -> str | None:
-    """Return the place on this machine of a path in the container; None: it has none."""
+    """Translate a path in the container into a path on this machine, or return None if it is not mounted."""
     around = [each for each in mounts if each.strip("/") and PurePath(path).is_relative_to(each)]
     container_path = max(around, key=len, default=None)
     return (
@@ -204,7 +210,7 @@ def _find_host_path(path: str, mounts: Mapping[str, str]) -> str | None:
 
 
 def _map_paths_to_host(words: Sequence[str], mounts: Mapping[str, str]) -> list[str]:
-    """Return a command whose paths lead to the mounted directories: `/app/x` and `--config=/app/x`."""
+    """Replace the container paths in a command with host paths, as in `/app/x` and `--config=/app/x`."""
     return [
         re.sub(r"(?:^|(?<==))/[\w./-]+$", lambda path: _find_host_path(path[0], mounts) or path[0], word)
         for word in words
@@ -214,7 +220,10 @@ def _map_paths_to_host(words: Sequence[str], mounts: Mapping[str, str]) -> list[
 def _translate_command(
     agent: ImportedAgent, settings: SourceSettings, working_directory: Path, result: ImportResult
 ) -> dict[str, str]:
-    """Give an agent its program and its directory; return the directories of this machine that the container sees."""
+    """Set an agent's command and working directory from a service, and return the service's mounts.
+
+    The mounts are the directories of this machine that the container sees.
+    """
     image, context = _read_image(agent, settings, working_directory, result)
     agent.image = image.base or _take_image_name(settings)
     # A Dockerfile usually copies the directory from which it is built to its WORKDIR.
@@ -269,7 +278,7 @@ def _translate_dependencies(agent: ImportedAgent, settings: SourceSettings) -> N
 
 
 def _take_health_test(check: SourceSettings) -> list[str]:
-    """Return the words of a health check, which begin with CMD or NONE."""
+    """Return the `test` of a service's health check as a list of words that begins with CMD or NONE."""
     node = check.take_node("test")
     if node is not None and isinstance(node.value, list):
         words = _take_command_words(check, "test") or []

@@ -46,7 +46,10 @@ _ALIASES: Final = {
     "uid": "user",
 }
 _ARGUMENT_PATTERN: Final = re.compile(r"""[^\s"'=]+=(?:"[^"]*"|'[^']*')|"([^"]*)"|'([^']*)'|\S+""")
-"""The pattern of one argument. pm2 strips the quotes only from a whole argument."""
+"""The regular expression for one command-line argument in a pm2 setting.
+
+pm2 strips the quotes only from a whole argument.
+"""
 
 _NEEDS_EXECUTION_REASON: Final = (
     "only running the JavaScript could tell it; if you trust the file, import the output of "
@@ -68,7 +71,7 @@ _REASONS: Final = {
 
 
 def translate(files: Sequence[Path], result: ImportResult) -> None:
-    """Add the apps of these files."""
+    """Translate the apps in pm2's ecosystem files to agents, and add them to `result`."""
     has_profile = False
     for file in files:
         root, env_file = _read_ecosystem_file(result.sources.read(file), result)
@@ -90,7 +93,7 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
 
 
 def _read_ecosystem_file(source: SourceFile, result: ImportResult) -> tuple[SettingNode, Path | None]:
-    """Return the tree of a file, and the dotenv file that it loads."""
+    """Return the parsed settings of an ecosystem file, and the path of the dotenv file that it loads."""
     is_expression = re.match(r"(?:\s|//.*|/\*(?s:.*?)\*/)*+[\[{]", source.text) is not None
     is_script = source.file.suffix.lower() in {".js", ".cjs", ".mjs"} or re.search(r"\bexports?\b.*[={]", source.text)
     if source.file.suffix.lower() in {".yml", ".yaml"} or _is_json(source.text) or not (is_expression or is_script):
@@ -117,7 +120,7 @@ def _is_json(text: str) -> bool:
 
 
 def _apply_dotenv_defaults(dotenv_values: dict[str, str], text: str, _: Origin) -> str:
-    """Return a text whose variables fall back on their values in the dotenv file."""
+    """Return `text` with the values from the dotenv file as the defaults of its variable placeholders."""
     return replace_placeholders(
         text, lambda name, default: make_variable_placeholder(name, dotenv_values.get(name) or default)
     )
@@ -137,7 +140,10 @@ def _list_apps(root: SettingNode, result: ImportResult) -> list[SettingNode]:
 def _translate_app(
     node: SettingNode, expand: Callable[[str, Origin], str], result: ImportResult
 ) -> list[ImportedAgent]:
-    """Add the agents of an app: one for each instance, because each has its number in a variable."""
+    """Translate a pm2 app to one agent per instance, and add the agents to `result`.
+
+    Each instance needs its own agent, because it gets its number in an environment variable.
+    """
     assert isinstance(node.value, dict)  # noqa: S101 - for the type checker
     node = SettingNode({_ALIASES.get(name, name): each for name, each in node.value.items()}, node.origin)
     scratch = ImportedAgent("", node.origin)
@@ -204,7 +210,7 @@ def _take_variable_text(settings: SourceSettings, name: str) -> str | None:
 
 
 def _choose_interpreter(script: str) -> str:
-    """Return the program that runs a script; `none` for one that runs by itself."""
+    """Return the interpreter for a script, or "none" if the script is run directly."""
     interpreter = "none" if " " in script else _INTERPRETERS.get(PurePath(script).suffix, "none")
     return "python3" if interpreter == "python" and not shutil.which("python") else interpreter
 
@@ -243,11 +249,14 @@ def _translate_command(agent: ImportedAgent, settings: SourceSettings) -> None:
 
 
 def _build_script_command(settings: SourceSettings, script: str, interpreter: str, directory: str) -> list[str]:
-    """Return the words that run a script. pm2 looks for it in the working directory, then in PATH."""
+    """Return the command line that runs an app's script.
+
+    pm2 looks for the script in the working directory, then in PATH.
+    """
     is_here = not has_placeholders(directory + script) and Path(directory, script).is_file()
     options = _take_arguments(settings, "node_args")
     if interpreter == "none" and ("node_modules/" in script or (is_here and _is_node_script(Path(directory, script)))):
-        # pm2 gives a text to node, whatever its first line says.
+        # pm2 runs any text file with node, whatever its shebang line says.
         interpreter = "none" if "interpreter" in settings or ".bin/" in script else "node"
     if interpreter != "none":
         in_path = None if is_here or PurePath(script).suffix or has_placeholders(script) else shutil.which(script)
@@ -260,7 +269,7 @@ def _build_script_command(settings: SourceSettings, script: str, interpreter: st
 
 
 def _is_node_script(script: Path) -> bool:
-    """Return whether a script without a telling name is JavaScript, such as Express's `bin/www`."""
+    """Return whether a script without a known suffix is JavaScript, such as Express's `bin/www`."""
     try:
         with script.open("rb") as file:
             start = file.read(200)

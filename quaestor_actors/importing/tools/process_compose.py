@@ -54,7 +54,7 @@ _UNSUPPORTED_REASONS: Final = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _ProjectSettings:
-    """The top-level settings of the file, which apply to all processes."""
+    """The top-level settings of process-compose.yaml, which apply to all of its processes."""
 
     directory: Path
     dotenv: Mapping[str, str]
@@ -64,13 +64,19 @@ class _ProjectSettings:
     variables: Mapping[str, ImportedValue]
 
     def expand_text(self, names: Mapping[str, str] | None, text: str, _: Origin) -> str:
-        """Expand the variables in a text, and also `{{.NAME}}` unless `names` is None."""
+        """Expand the environment variables and the `{{.NAME}}` templates in a setting's text.
+
+        The templates are left alone if `names` is None.
+        """
         text = interpolate_variables(text, self.dotenv) if self.expands_variables else text
         return text if names is None else _render_template(text, names)
 
 
 def translate(files: Sequence[Path], result: ImportResult) -> None:
-    """Add the processes of these files, each of which overrides those before it."""
+    """Translate the processes in process-compose files to agents, and add them to `result`.
+
+    Each file overrides the files before it.
+    """
     root = None
     for file in add_override_file(files):
         root = merge_trees(root, _read_extending_file(file, result, ()), concatenated_keys=_MERGED_LIST_KEYS)
@@ -123,7 +129,7 @@ def _read_extending_file(file: Path, result: ImportResult, visited_chain: tuple[
 
 
 def _resolve_inheritance(name: str, nodes: Mapping[str, SettingNode], visited_chain: tuple[str, ...]) -> SettingNode:
-    """Return a process with the settings of the process that it extends."""
+    """Return the settings of a process, merged over those of the process that its `extends` names."""
     node = nodes[name]
     if not isinstance(node.value, dict) or (link := node.value.get("extends")) is None:
         return node
@@ -179,7 +185,10 @@ def _translate_process(name: str, node: SettingNode, project: _ProjectSettings, 
 
 
 def _read_command(settings: SourceSettings, project: _ProjectSettings, names: Mapping[str, str] | None) -> list[str]:
-    """Return the words of `command`. The shell expands its variables, since it also gets those of .env."""
+    """Return the `command` setting as a list of arguments.
+
+    The shell expands the command's variables, since it also gets those of .env.
+    """
     if (node := settings.take_node("command")) and node.value:
         with settings.guard_translation("command", node.origin):
             text = as_text(node)

@@ -24,7 +24,7 @@ _MANUAL_PROCESSES: Final = frozenset({"console", "rake"})
 
 
 def translate(files: Sequence[Path], result: ImportResult) -> None:
-    """Add the processes of these files."""
+    """Translate the processes in Procfiles to agents, and add them to `result`."""
     processes: dict[str, tuple[str, Origin]] = {}
     for file in files:
         for name, command, origin in _parse_processes(result.sources.read(file)):

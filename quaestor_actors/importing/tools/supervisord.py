@@ -22,7 +22,7 @@ from quaestor_actors.importing.source import Origin
 
 _DEFAULT_PRIORITY: Final = 999
 _MAX_DEPENDENCY_PAIRS: Final = 2500
-"""The maximum number of dependencies between two priorities.
+"""The maximum number of `dependsOn` entries to generate between two supervisord priority levels.
 
 Each program of one priority waits for each program of the previous one. More pairs would bury the configuration.
 """
@@ -67,7 +67,7 @@ class _SupervisordDefaults:
 
 
 def translate(files: Sequence[Path], result: ImportResult) -> None:
-    """Add the programs of these files."""
+    """Translate the programs in supervisord's configuration files to agents, and add them to `result`."""
     sections = _read_sections(files, result)
     shared = sections.pop("DEFAULT", None)
     daemon = _read_daemon_section(
@@ -103,7 +103,7 @@ def _merge_sections(below: SettingNode | None, above: SettingNode) -> SettingNod
 
 
 def _read_sections(files: Sequence[Path], result: ImportResult) -> dict[str, SettingNode]:
-    """Return the sections of the files, and of those that they include."""
+    """Return the INI sections of the given files and of the files that they include, by title."""
     sections: dict[str, SettingNode] = {}
     for file in files:
         parts = [read_ini(result.sources.read(file))]
@@ -146,7 +146,7 @@ def _expand_placeholders(names: Mapping[str, object], text: str, origin: Origin)
 
 
 def _parse_environment(text: str) -> dict[str, str]:
-    """Return the variables of `A=1,B="2,3"`."""
+    """Parse an `environment` setting such as `A=1,B="2,3"` into a dictionary of variables."""
     lexer = shlex.shlex(text)
     lexer.wordchars += "/.+-():\0"
     remedy = 'expected NAME="value",OTHER="value"; put each value in quotes, and commas between them'
@@ -185,7 +185,7 @@ def _read_daemon_section(node: SettingNode, directory: Path, result: ImportResul
 
 
 def _read_groups(sections: Mapping[str, SettingNode], result: ImportResult) -> dict[str, tuple[str, int | None]]:
-    """Return the group of each program that has one, and the priority of that group."""
+    """Return the name and priority of each program's supervisord group, by program name."""
     groups: dict[str, tuple[str, int | None]] = {}
     for title, section in sections.items():
         if title.startswith("group:"):
@@ -205,7 +205,10 @@ def _read_groups(sections: Mapping[str, SettingNode], result: ImportResult) -> d
 def _translate_program(
     name: str, group: str, node: SettingNode, daemon: _SupervisordDefaults, result: ImportResult
 ) -> list[tuple[ImportedAgent, int, Origin]]:
-    """Add the agents of a program; return each with its priority and the line that sets the priority."""
+    """Translate a `[program:x]` section to agents, and add them to `result`.
+
+    Return each agent with its priority and the line that sets the priority.
+    """
     names = {"program_name": name, "group_name": group, **_to_env_placeholders(daemon.variables)}
     scratch = ImportedAgent(name, node.origin)
     first = SourceSettings(node, scratch, expand=partial(_expand_placeholders, names))
@@ -324,5 +327,8 @@ def _add_priority_dependencies(tiers: list[list[tuple[ImportedAgent, Origin]]]) 
 
 
 def _may_exit_immediately(agent: ImportedAgent) -> bool:
-    """Return whether a program may be a short task. `started` holds only while it has a process."""
+    """Return whether an imported program may be a short task that exits right after its start.
+
+    The dependency condition `started` holds only while the program has a process.
+    """
     return agent.get("restart") == "temporary" or (agent.get("restart"), agent.get("stableSeconds")) == ("transient", 0)

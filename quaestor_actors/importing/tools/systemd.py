@@ -1,4 +1,4 @@
-"""Translates systemd's services, and their timers."""
+"""Translates systemd's service and timer units to agents."""
 
 from __future__ import annotations
 
@@ -30,7 +30,10 @@ _RESTART_TYPES: Final = {
 }
 _DEPENDENCY_SETTINGS: Final = ("After", "Before", "Requires", "Wants")
 _INFINITY_SECONDS: Final = 2_000_000.0
-"""The seconds that stand for `infinity`. Our keys accept no larger value."""
+"""The number of seconds that replaces systemd's `infinity`.
+
+Our configuration keys accept no larger value.
+"""
 _VARIABLE_PATTERN: Final = re.compile(r"(\$\$|\$\{[A-Za-z_]\w*\})", re.ASCII)
 
 _FOREIGN_UNIT_REASON: Final = "agents wait only for agents; give the cluster's own unit this setting"
@@ -65,7 +68,7 @@ _UNSUPPORTED_REASONS: Final = {
 
 
 def translate(files: Sequence[Path], result: ImportResult) -> None:
-    """Add the services of these files and directories."""
+    """Translate the systemd services in files and directories to agents, and add them to `result`."""
     units = read_units(files, result)
     services = {unit.name: unit for unit in units if unit.name.endswith(".service")}
     timers: dict[str, SystemdUnit] = {}
@@ -122,7 +125,7 @@ def _translate_service(unit: SystemdUnit, timer: SystemdUnit | None, result: Imp
 
 
 def _keep_description(agent: ImportedAgent, unit_settings: SourceSettings, result: ImportResult) -> None:
-    """Keep the description as a comment."""
+    """Keep a unit's Description= as a comment in the generated configuration."""
     if node := unit_settings.take_node("Description"):
         comments = result.sources.files[agent.origin.file].comments.setdefault(agent.origin.line, [])
         if node.value not in comments:
@@ -172,7 +175,10 @@ def _translate_environment(
 def _translate_env_file(
     agent: ImportedAgent, service: SourceSettings, item: SettingNode, result: ImportResult
 ) -> str | None:
-    """Return the path of an EnvironmentFile=. In systemd it wins over Environment=, so drop its names there."""
+    """Return the path that an EnvironmentFile= setting names, for the agent's `envFile`.
+
+    In systemd the file wins over Environment=, so the variables that it sets are removed from the agent.
+    """
     with service.guard_translation("EnvironmentFile", item.origin):
         text = service.expand_node(item)
         file = text.removeprefix("-")
@@ -190,7 +196,10 @@ def _translate_env_file(
 
 
 def _translate_command(agent: ImportedAgent, service: SourceSettings, unit: SystemdUnit) -> None:
-    """Let the agent run ExecStartPre= and ExecStart=, through a shell if they are several or need `envFile`."""
+    """Set the agent's command from the unit's ExecStartPre= and ExecStart=.
+
+    A shell runs the commands if there are several, or if they need variables from `envFile`.
+    """
     commands: list[tuple[str, list[str]]] = []
     for name in ("ExecStartPre", "ExecStart"):
         before = len(commands)
@@ -219,7 +228,7 @@ def _translate_command(agent: ImportedAgent, service: SourceSettings, unit: Syst
 
 
 def _split_commands(words: list[str]) -> list[list[str]]:
-    """Return the commands of a line, which a lone semicolon separates."""
+    """Split the words of an Exec line into commands at each lone semicolon."""
     commands: list[list[str]] = [[]]
     for word in words:
         if word == ";":
@@ -230,7 +239,7 @@ def _split_commands(words: list[str]) -> list[list[str]]:
 
 
 def _split_prefixes(words: list[str]) -> tuple[str, list[str]]:
-    """Return the special characters before a program, and the command without them."""
+    """Split an Exec command into its prefix characters, such as `-` or `@`, and the command itself."""
     program = words[0].lstrip("@-:+!")
     prefixes = words[0].removesuffix(program)
     # With @ the second word is only the name that the process shows.
@@ -238,7 +247,10 @@ def _split_prefixes(words: list[str]) -> tuple[str, list[str]]:
 
 
 def _expand_variables(words: list[str], variables: dict[str, str], *, is_literal: bool) -> list[tuple[str, bool]]:
-    """Expand the variables in words. Return each word with whether a shell must still expand it."""
+    """Expand the environment variables in the words of a command.
+
+    Return each word with whether a shell must still expand it.
+    """
     filled = [(words[0], False)]
     for word in words[1:]:
         if is_literal:
@@ -296,7 +308,7 @@ def _parse_rlimit(limit: str, text: str) -> str:
 
 
 def _parse_timeout(text: str) -> float:
-    """Parse a timeout. For systemd, 0 means no timeout."""
+    """Parse a systemd timeout to seconds, where 0 and `infinity` both mean no timeout."""
     return (0 if text == "infinity" else quantities.parse_duration_s(text)) or _INFINITY_SECONDS
 
 
@@ -359,7 +371,10 @@ def _translate_timer(agent: ImportedAgent, service: SourceSettings, timer: Syste
 def _translate_dependencies(
     agent: ImportedAgent, unit: SystemdUnit, agents: dict[str, ImportedAgent], oneshots: set[str]
 ) -> None:
-    """Let agents wait as After= and Before= say. Requires= and Wants= only start a unit, and all agents start."""
+    """Translate a unit's After= and Before= to dependencies between agents.
+
+    Requires= and Wants= add none: they only start a unit, and all agents start anyway.
+    """
     unit_settings = SourceSettings(unit.get_section("Unit"), agent, expand=unit.expand_specifiers)
     for name in _DEPENDENCY_SETTINGS:
         for item in unit_settings.take_items(name):

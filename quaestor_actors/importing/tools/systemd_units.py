@@ -1,4 +1,4 @@
-"""Finds the units that files and directories name, with their drop-ins, timers and template instances."""
+"""Finds and reads systemd unit files, with their drop-ins, timers and template instances."""
 
 from __future__ import annotations
 
@@ -25,16 +25,16 @@ _USER_DIRECTORY_SPECIFIERS: Final = {"S": ".local/state", "C": ".cache", "L": ".
 
 @dataclass(frozen=True, slots=True)
 class SystemdUnit:
-    """A unit with its drop-ins."""
+    """The parsed settings of a systemd unit, merged with its drop-in files."""
 
     name: str
-    """The full name, with the instance and the suffix: `web@1.service`."""
+    """The unit's full name with instance and suffix, such as `web@1.service`."""
     file: Path
     sections: dict[str, SettingNode]
 
     @property
     def stem(self) -> str:
-        """The name without its suffix."""
+        """The unit's name without its suffix, such as `web@1`."""
         return self.name.rpartition(".")[0]
 
     @property
@@ -43,11 +43,11 @@ class SystemdUnit:
         return self.file.parent.name == "user" or any(self.iter_values("Install", "WantedBy", "default.target"))
 
     def get_section(self, name: str) -> SettingNode:
-        """Return a section, which may be empty."""
+        """Return a section of the unit file by name, or an empty section if it is missing."""
         return self.sections.get(name, SettingNode(None, Origin(self.file, 1)))
 
     def iter_values(self, section: str, name: str, pattern: str = r"\S+") -> Iterator[str]:
-        """Yield the words of a setting that match a pattern, as they are written."""
+        """Yield the words in a setting's value that match `pattern`, without expanding them."""
         settings = self.get_section(section).value
         node = settings.get(name) if isinstance(settings, dict) else None
         for item in [] if node is None else node.value if isinstance(node.value, list) else [node]:
@@ -90,12 +90,15 @@ def _unescape_unit_name(text: str) -> str:
 
 
 def find_settings_file(file: Path) -> Path:
-    """Return the file with the settings of a unit: its own, else that of its template."""
+    """Return the path of a unit's own file if it exists, or else the path of its template."""
     return file if file.exists() else file.with_name(re.sub(r"@.+(?=\.)", "@", file.name))
 
 
 def read_units(paths: Sequence[Path], result: ImportResult) -> list[SystemdUnit]:
-    """Return the units of files and directories. A service brings its timer along, and a timer its service."""
+    """Read the systemd units in the given files and directories.
+
+    The timer of a service is read too, and so is the service of a timer.
+    """
     files: dict[str, Path] = {}
     for path in paths:
         for file in _list_unit_files(path, result) if path.is_dir() else [path]:

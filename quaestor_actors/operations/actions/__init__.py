@@ -1,1 +1,1 @@
-"""Changes of a running cluster: commands and the HTTP API call these functions, and show the outcome."""
+"""The operations that change a running cluster, shared by the commands and the HTTP API."""

@@ -32,7 +32,7 @@ from quaestor_actors.operations.views.backup import RestorePlan
 
 REQUESTER = "a restore"
 MAX_RECORDS_PER_REQUEST = 100
-"""The number of job records in one request. They must fit a message."""
+"""The maximum number of job records in one request, so that they fit into a message."""
 POLL_INTERVAL_S = 0.1
 INCOMPLETE_MESSAGE = "the restore is incomplete: run it again"
 SPACE_REMEDY = "delete data, raise its --quota-backend-bytes, or restore one group with --group"
@@ -43,14 +43,14 @@ class RestoreTarget:
     """The cluster and the etcd into which a backup is restored."""
 
     cluster: Path | None
-    """The runtime directory; None: only groups are restored."""
+    """The cluster's runtime directory, or None if only groups are restored."""
     etcd: BackupEtcd | None
-    """The etcd to restore into; None: only jobs are restored."""
+    """The etcd to restore into, or None if only jobs are restored."""
 
 
 @contextmanager
 def open_restore_target(backup: Backup, cluster: Path | None) -> Iterator[RestoreTarget]:
-    """Yield the cluster's etcd, or else the one in which the backup's groups have members.
+    """Yield the target of a restore, with the cluster's etcd or else the etcd of the backup's groups.
 
     Without members, this process joins the etcd that a program without settings would join, if that may be the right
     one. So groups can be restored before they start.
@@ -178,7 +178,7 @@ def _restore_etcd(backup: Backup, etcd: BackupEtcd, plan: RestorePlan) -> None:
 
 
 def _build_job_requests(jobs: Mapping[JobName, JobHistory]) -> Iterator[dict[str, CommandRequest]]:
-    """Yield the commands that pause or resume jobs, and carry their records; each with its host."""
+    """Yield the requests that restore job records and pause or resume the jobs, each keyed by its host."""
     by_command: dict[tuple[str, MemberCommand], list[tuple[str, str]]] = {}
     for name, record in jobs.items():
         command = MemberCommand.STOP if record.paused else MemberCommand.START
@@ -193,7 +193,10 @@ def _build_job_requests(jobs: Mapping[JobName, JobHistory]) -> Iterator[dict[str
 
 
 def wait_for_restored_cluster(directory: Path, plan: RestorePlan, timeout_s: float) -> list[str]:
-    """Wait until jobs are paused as in the backup, and no process has an old token; return the members that are not."""
+    """Wait until the cluster has applied a restore, and return the members that have not at the timeout.
+
+    A restore is applied when jobs are paused as in the backup, and no process has an old fencing token.
+    """
     give_up_at = time.monotonic() + timeout_s
     while True:
         late = []

@@ -1,4 +1,4 @@
-"""Requests about the configuration to a launcher of 0.1.0, which does not know `ConfigurationRequest`."""
+"""Sends configuration requests to a launcher of version 0.1.0, which does not know `ConfigurationRequest`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from quaestor_actors.operations.queries.hosts import ask_root, fetch_local_statu
 def send_to_first_release(
     directory: Path, request: ConfigurationRequest, read_spec: Callable[[], ClusterSpec]
 ) -> ConfigurationReply:
-    """Carry out a request with the messages of 0.1.0, and return the reply that a later launcher would send.
+    """Perform a configuration request with the messages of version 0.1.0, and return a current-style reply.
 
     Args:
         directory: the cluster's runtime directory.

@@ -1,4 +1,4 @@
-"""Rolls a new configuration out to one host or several: fetches their plans, and requests the confirmed change."""
+"""Rolls a new configuration out to one or more hosts, by fetching their plans and requesting the change."""
 
 from __future__ import annotations
 
@@ -39,18 +39,21 @@ from quaestor_actors.operations.waiting.polling import fetch_affected_hosts
 READ_TIMEOUT_S = 35.0
 """The seconds within which a launcher reads its configuration, or gives up."""
 MAX_ATTEMPTS = 3
-"""How often a host gets the request, while its digest changes and the confirmation still holds."""
+"""The maximum number of times that a change request is sent to a host whose plan digest keeps changing.
+
+The request is repeated only while the operator's confirmation still holds.
+"""
 
 
 class ConfigurationRefusedError(ConflictError):
-    """A host cannot use the configuration."""
+    """A host has refused a new configuration because it cannot use it."""
 
 
 class OutdatedPlanError(ConflictError):
-    """The plan is no longer the confirmed one."""
+    """A host's plan has changed since the operator confirmed it."""
 
     def __init__(self, plans: Mapping[str, ChangePlan], host: str, reason: str) -> None:
-        """Take the current plans by host, the host whose plan differs, and the cause."""
+        """Store the current plans by host, and build the message from the host whose plan changed and the reason."""
         super().__init__(f"the plan{f' of {host}' if host else ''} has changed: {reason}")
         self.plans = plans
 
@@ -68,7 +71,7 @@ class HostRollout:
     skipped_hosts: tuple[str, ...] = ()
     """The hosts that are skipped, each with the reason."""
     read_spec: Callable[[], ClusterSpec] | None = None
-    """The function that reads the files for a launcher of 0.1.0; None: the launcher is of a later version."""
+    """The function that reads the configuration files for a launcher of version 0.1.0, or None for later ones."""
 
 
 def begin_host_rollout(directory: Path, host_names: str, request: ConfigurationRequest) -> HostRollout:
@@ -115,7 +118,7 @@ def fetch_plans(rollout: HostRollout) -> dict[str, ChangePlan]:
 
 
 def check_digest(rollout: HostRollout, plans: Mapping[str, ChangePlan], digest: str) -> None:
-    """Check that the digest of an earlier plan confirms the current plans of a rollout.
+    """Check that the digest of a previously confirmed plan matches the current plans of a rollout.
 
     Raises:
         OutdatedPlanError: the digest does not match.
@@ -177,7 +180,7 @@ def change_host(
 
 
 def _refresh_plan(rollout: HostRollout, host: str, confirmed_plan: ChangePlan) -> ChangePlan:
-    """Return the current plan of a host, if the confirmation of the displayed plan still holds for it."""
+    """Fetch a host's current plan, and raise an error unless the operator's confirmation still holds for it."""
     reply = _send_request(rollout, (host,), replace(rollout.request, only_plans=True))[host]
     if reply.refusal or reply.plan is None:
         raise ConfigurationRefusedError(reply.refusal)
@@ -187,7 +190,7 @@ def _refresh_plan(rollout: HostRollout, host: str, confirmed_plan: ChangePlan) -
 
 
 def _check_canary(request: ConfigurationRequest, plan: ChangePlan, before: TreeView | None) -> None:
-    """Refuse a canary of a configuration that too many members have got already."""
+    """Reject a canary request if too many members already run the new configuration."""
     canary = try_parse_canary(request.canary)
     # Another number of canaries is no new configuration. An agent named `canary` has `changes` in its action.
     is_new = any(each.subject != CANARY_SUBJECT or each.changes for each in plan.actions)
@@ -198,14 +201,20 @@ def _check_canary(request: ConfigurationRequest, plan: ChangePlan, before: TreeV
 
 
 def _is_canary_applicable(last: ConfigurationView) -> bool:
-    """Return whether a canary is meant for the last configuration. If an operator has completed it, nothing is new."""
+    """Return whether a canary request refers to the most recent configuration.
+
+    It does not if an operator has completed that configuration, because nothing is new then.
+    """
     return last.result != ConfigurationOutcome.GOOD or last.how == FILES_SAVED_ORIGIN
 
 
 def _build_wanted_configuration(
     request: ConfigurationRequest, plan: ChangePlan, before: TreeView | None, number: int
 ) -> WantedConfiguration:
-    """Return the configuration that a launcher has answered with: a new one, or the one that it had before."""
+    """Return the configuration to wait for after the launcher has accepted a request.
+
+    It is a new configuration, or the one that the launcher had before.
+    """
     wanted = WantedConfiguration(
         number=number,
         canary=try_parse_canary(request.canary),
@@ -224,7 +233,10 @@ def _build_wanted_configuration(
 def _send_request(
     rollout: HostRollout, hosts: tuple[str, ...], request: ConfigurationRequest
 ) -> dict[str, ConfigurationReply]:
-    """Return a reply for each host. It has a refusal whenever the host has not done what it was asked for."""
+    """Send a configuration request to hosts, and return each host's reply.
+
+    A reply has a refusal whenever the host has not done what was requested.
+    """
     if rollout.read_spec is not None:
         return {THIS_HOST: _with_refusal(send_to_first_release(rollout.directory, request, rollout.read_spec))}
     asks = dict.fromkeys(hosts, request)

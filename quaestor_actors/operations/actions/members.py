@@ -32,21 +32,26 @@ class CommandOutcome:
     """The outcome of sending a command to members."""
 
     goals: tuple[Goal, ...]
-    """The goals of the members whose hosts have received the command."""
+    """The states to wait for, one for each member whose host has received the command."""
     has_failed: bool = False
-    """Whether a host has not carried out the command. A remark says which one, and why."""
+    """Whether some host has failed to carry out the command.
+
+    A remark says which host, and why.
+    """
 
 
 def run_member_command(
     directory: Path, command: MemberCommand, selectors: Iterable[str], *, by: str = ""
 ) -> CommandOutcome:
-    """Send a command to members on their hosts. Unless every selector names a member, nothing is done.
+    """Send a command to the selected members on their hosts, and return the states to wait for.
+
+    Nothing is done unless every selector names a member.
 
     Args:
         directory: the cluster's runtime directory.
         command: the command.
         selectors: as on a command line.
-        by: a name for the reasons of the members; empty: `by hand`.
+        by: a name for the reasons of the members, or empty for `by hand`.
 
     Raises:
         ConflictError: a selector names no member, or a service where a job is needed.
@@ -85,7 +90,7 @@ def _refuse_services(hosts: Mapping[str, HostView], chosen: MultiHostSelection) 
 
 
 def _select_members(hosts: Mapping[str, HostView], selectors: Iterable[str], cluster: str) -> MultiHostSelection:
-    """Return the members that selectors name on the hosts that can be reached.
+    """Resolve selectors to the members on the reachable hosts.
 
     Raises:
         ConflictError: a selector names no member.
@@ -110,7 +115,7 @@ def _select_members(hosts: Mapping[str, HostView], selectors: Iterable[str], clu
 def send_command(
     directory: Path, command: MemberCommand, members: Mapping[str, tuple[str, ...]], *, by: str = ""
 ) -> dict[str, CommandReply]:
-    """Send the command to the hosts of these members, and return their answers by host.
+    """Send a command to the hosts of the given members, and return the replies by host.
 
     Raises:
         ConflictError: on one machine, a member is not there any more. Among several hosts, others may have carried it
@@ -129,7 +134,7 @@ def send_command(
 
 
 def _explain_failure(reply: CommandReply | None) -> str:
-    """Return why a host did not carry out a command; empty if it did."""
+    """Return why a host did not carry out a command, or an empty string if it did."""
     if reply is None:
         return "does not answer, and may have got the command or not"
     # The configuration may have changed a moment ago.

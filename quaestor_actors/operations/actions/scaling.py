@@ -24,22 +24,25 @@ class ScaleOutcome:
     agent: str
     """The agent's name, with its host if there are several: `Worker@a3`."""
     host: str = ""
-    """The agent's host; empty: this one."""
+    """The name of the agent's host, or an empty string for this host."""
     actions: tuple[PlanAction, ...] = ()
-    """The planned actions; empty: the agent has that number of members already, or cannot have it."""
+    """The actions that the scaling plans for members.
+
+    There are none if the agent already has that number of members, or cannot have it.
+    """
     goals: tuple[Goal, ...] = ()
     refusal: str = ""
-    """Why nothing was done, for people."""
+    """The message that says why the agent was not scaled, or an empty string."""
 
 
 def scale_agent(directory: Path, agent: str, count: int, *, by: str = "") -> ScaleOutcome:
-    """Run this number of members of an agent, until the cluster reads its configuration again.
+    """Set an agent's number of members, until the cluster reads its configuration again.
 
     Args:
         directory: the cluster's runtime directory.
         agent: its name, on this host; or `Worker@a3`.
         count: the number of members.
-        by: a name for the events; empty: `by hand`.
+        by: a name for the events, or empty for `by hand`.
 
     Raises:
         ConflictError: there is no such agent or host.
@@ -71,7 +74,10 @@ def scale_agent(directory: Path, agent: str, count: int, *, by: str = "") -> Sca
 
 
 def _split_agent_and_host(text: str, here: str) -> tuple[str, str]:
-    """Return the agent and its host: the host of this command if the text names none. On one machine it is empty."""
+    """Split a text such as `Worker@a3` into agent and host, with this host as the default.
+
+    On a single machine the host is empty.
+    """
     agent, at, host = text.rpartition("@")
     if not here or not at:
         return text, here
@@ -79,11 +85,13 @@ def _split_agent_and_host(text: str, here: str) -> tuple[str, str]:
 
 
 def _find_agent_host(directory: Path, other_host: str, agent: str) -> tuple[str, TreeView]:
-    """Return the host on which an agent is to be scaled: its name as requests need it, and its tree.
+    """Return the name and supervision tree of the host on which an agent is to be scaled.
+
+    The name is spelled as requests need it.
 
     Args:
         directory: the cluster's runtime directory.
-        other_host: the name of another host; empty: this one.
+        other_host: the name of another host, or empty for this one.
         agent: for the message if the host cannot be reached.
 
     Raises:
@@ -105,7 +113,7 @@ def _find_agent_host(directory: Path, other_host: str, agent: str) -> tuple[str,
 
 
 def _send_scale_request(directory: Path, host: str, request: ScaleRequest) -> ScaleReply:
-    """Have an agent scaled, and return the answer.
+    """Send a scale request to a host, and return its reply.
 
     Raises:
         OperationError: the host does not answer.

@@ -1,4 +1,4 @@
-"""Decisions on a configuration that is on trial: all members get it, or the last good one comes back."""
+"""Promotes a configuration on trial to all members, or aborts it and restores the last good one."""
 
 from __future__ import annotations
 
@@ -42,10 +42,16 @@ class TrialDecision:
     affected_members: tuple[str, ...]
     """The members that get another configuration."""
     goals: tuple[Goal, ...]
-    """A goal for each affected member that gets another process. A member that was stopped by hand stays stopped."""
+    """The state to wait for of each affected member whose process is replaced.
+
+    A member that was stopped by hand stays stopped.
+    """
     added_members: tuple[str, ...] = ()
     removed_members: tuple[str, ...] = ()
-    """Members that have waited for the decision to start, or to stop. They have goals, too."""
+    """The members that are stopped only once the decision is made.
+
+    Likewise, `added_members` start only then. Both have goals, too.
+    """
 
 
 def prepare_promotion(directory: Path) -> TrialDecision:
@@ -113,13 +119,13 @@ def _build_decision(
 def submit_decision(
     directory: Path, decision: TrialDecision, *, by: str, confirm: Callable[[], None] | None = None
 ) -> RequestedChange:
-    """Send a decision to the launcher, wait until it has accepted it, and return the change for which to wait.
+    """Send a promote or abort decision to the launcher, and return the change to wait for once it is accepted.
 
     Args:
         directory: the cluster's runtime directory.
         decision: the decision.
         by: the name of the user.
-        confirm: asks whether to continue, and raises an exception if not; None: do not ask.
+        confirm: asks whether to continue, and raises an exception if not. With None, nothing is asked.
 
     Raises:
         ConflictError: the configuration that it is about is no longer undecided.
@@ -148,7 +154,7 @@ def submit_decision(
 
 
 def _is_undecided(decision: TrialDecision, now: ConfigurationView | None) -> bool:
-    """Return whether the configuration that a decision is about still waits for it."""
+    """Return whether the configuration on trial can still be promoted or aborted by this decision."""
     if now is None or now.number != decision.change.number:
         return False
     return (
@@ -166,7 +172,7 @@ def _build_conflict_error(decision: TrialDecision, now: ConfigurationView | None
 
 
 def wait_for_launcher(directory: Path, is_done: Callable[[TreeView], bool]) -> TreeView:
-    """Wait until the launcher has done what it was asked for, and return the tree that shows it.
+    """Poll the supervision tree until `is_done` shows that the launcher has acted, and return that tree.
 
     Raises:
         OperationError: the launcher has not done it in time.

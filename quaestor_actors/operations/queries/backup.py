@@ -18,7 +18,9 @@ from quaestor_actors.operations.remarks import emit_remark
 
 
 def collect_backup(cluster: str | None, group: str | None) -> Backup:
-    """Return the backup of a group; or of a cluster with all groups in its etcd; or else of this machine's groups.
+    """Collect a backup of the named group, or else of the cluster, or else of this machine's groups.
+
+    A cluster's backup includes all groups in its etcd.
 
     Raises:
         NotRunningError: none of them runs here.
@@ -54,7 +56,7 @@ def list_floating_members(hosts: Mapping[str, HostView]) -> set[str]:
 
 
 def list_members(hosts: Mapping[str, HostView]) -> list[tuple[JobName, MemberView, bool]]:
-    """Return each member as its host has last reported it: its agent and host, its view, and whether it floats."""
+    """Return a tuple for each member: its agent and host, its last reported view, and whether it floats."""
     trees, floating = (
         {name: host.tree for name, host in hosts.items() if host.tree is not None},
         list_floating_members(hosts),
@@ -112,7 +114,10 @@ def _read_backup_from_etcd(etcd: BackupEtcd, source_key: str) -> Backup:
 
 
 def _collect_job_records(directory: Path) -> dict[JobName, JobHistory]:
-    """Return the records that hosts keep in files. A status has all of them that a restore needs."""
+    """Return the job records that the hosts keep in files, taken from the hosts' status.
+
+    The status has everything of them that a restore needs.
+    """
     hosts = fetch_host_views(directory)
     for host in hosts.values():
         if not host.is_current:

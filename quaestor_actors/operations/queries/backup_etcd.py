@@ -29,14 +29,14 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackupEtcd:
-    """The way to reach an etcd, and what this machine uses it for."""
+    """An etcd to back up or restore, with its connection settings and the cluster and groups that use it."""
 
     name: str
-    """The name for messages."""
+    """The etcd's name as shown in messages."""
     spec: StoreSpec
     """The connection settings. A Unix socket in them is relative to the peers daemon's directory."""
     cluster: str = ""
-    """The cluster whose records this etcd has; empty: only groups use it."""
+    """The name of the cluster whose records this etcd holds, or an empty string if only groups use it."""
     is_local: bool = False
     """Whether this is the peers daemon's own etcd, for this machine alone."""
     groups: frozenset[str] = frozenset()
@@ -49,7 +49,10 @@ class BackupEtcd:
         return asyncio.run(self._run_with_store(work))
 
     def read_space(self) -> DatabaseSpace | None:
-        """Return the fullest server's disk usage; None: no server reports it. The quota is 0 if it is not known."""
+        """Return the database usage of the fullest etcd server, or None if no server reports it.
+
+        The quota is 0 if it is not known.
+        """
         return asyncio.run(self._read_space())
 
     async def _run_with_store(self, work: Callable[[EtcdStore], Awaitable[T]]) -> T:
@@ -86,7 +89,7 @@ class BackupEtcd:
 
 
 def find_cluster_etcd(directory: Path, daemon_etcds: Mapping[str, BackupEtcd]) -> BackupEtcd | None:
-    """Return the etcd of the running cluster with this runtime directory; None: it has none."""
+    """Return the etcd of the running cluster with this runtime directory, or None if it has none."""
     found = store_file.read_stores(directory)
     if found is None or not found.stores:
         return None
@@ -96,7 +99,7 @@ def find_cluster_etcd(directory: Path, daemon_etcds: Mapping[str, BackupEtcd]) -
 
 
 def list_daemon_etcds() -> dict[str, BackupEtcd]:
-    """Return the etcds that this user's peers daemon uses, by name; none if it does not run.
+    """Return the etcds that this user's peers daemon uses by name, or none if the daemon is not running.
 
     Raises:
         NotRunningError: it does not answer.

@@ -1,4 +1,4 @@
-"""What has happened to the members since a canary began, and how busy they are."""
+"""Fetches the events and loads of members since a canary began, to compare canaries with the others."""
 
 from __future__ import annotations
 

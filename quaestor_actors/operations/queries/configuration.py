@@ -1,4 +1,4 @@
-"""Reading the configuration in a process of its own.
+"""Reads the configuration in a separate child process.
 
 The validation library takes 18 MB and a tenth of a second. The memory is free again when that process ends, and the
 launcher uses the time for other work.
@@ -27,24 +27,30 @@ from quaestor_actors.util.directory_names import find_current_directory
 
 REAP_TIMEOUT_S = 1.0
 PATH_TIMEOUT_S = 4.0
-"""How long a reading waits for one path or name. It holds up no agent, and the path may have to be mounted first."""
+"""The seconds that reading the configuration waits for one path or name lookup.
+
+The wait holds up no agent, and the path may have to be mounted first.
+"""
 CRASH_EXIT_CODE = 1
 """Exit code of a child process after an unexpected error."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigurationReading:
-    """A configuration that was read."""
+    """The result of reading a configuration: its specification, files and warnings."""
 
     spec: ClusterSpec
     watched_files: tuple[Path, ...]
-    """The files to watch, the leading one first; some may not exist yet."""
+    """The configuration files to watch for changes, with the main file first.
+
+    Some may not exist yet.
+    """
     loaded_files: tuple[Path, ...] = ()
     """The files that were read."""
     remarks: tuple[str, ...]
     """Warnings about settings that may not do what the user expects."""
     configuration: Configuration
-    """The contents that were read, for the history."""
+    """The raw contents of the configuration files, for the configuration history."""
     prerequisite_error: ConfigError | None = None
     """The error that lists the prerequisites of the configuration that this machine is missing.
 
@@ -56,7 +62,7 @@ class ConfigurationReader:
     """A child process that reads a configuration while its parent does other work."""
 
     def __init__(self, read: Callable[[Path | None], ConfigurationReading], directory: Path | None) -> None:
-        """Begin to read the configuration of a directory; None: from the default locations.
+        """Fork a child process that reads the configuration in a directory, or in the default locations if None.
 
         Raises:
             OperationError: the child process does not start.
@@ -78,7 +84,7 @@ class ConfigurationReader:
         return self._result_pipe.fileno()
 
     def wait_for_result(self, *, allow_missing: bool = False) -> ConfigurationReading:
-        """Wait for the configuration.
+        """Wait for the child process to finish reading, and return the configuration.
 
         Args:
             allow_missing: return the configuration even if this machine is missing a prerequisite.
@@ -121,7 +127,10 @@ class ConfigurationReader:
         self._reap()
 
     def _reap(self) -> int | None:
-        """Return the child's exit code; None: it is not known. A process that waits for a disk ends later."""
+        """Wait briefly for the child process to exit, and return its exit code, or None if unknown.
+
+        A process that waits for a disk ends later.
+        """
         ended = select.poll()
         ended.register(self._pidfd)
         ended.poll(REAP_TIMEOUT_S * 1000)
@@ -173,14 +182,17 @@ def _send_outcome(
 def read_like_launcher(
     read: Callable[[Path | None], ConfigurationReading], directory: Path | None, *, cluster: str | None = None
 ) -> ConfigurationReading:
-    """Read a configuration as the launcher of its cluster does, if one runs; call this in a process of its own.
+    """Read a configuration with the environment of the cluster's launcher, if one is running.
+
+    Call this in a separate process.
 
     Where the files name programs and directories, PATH, HOME and the current directory decide which ones are meant.
     These may differ between an operator's shell and the launcher, so this process takes on the launcher's.
 
     Args:
-        read: reads the configuration of a directory; None: from the default locations.
-        directory: that directory; None: the current one if it has a configuration, else that of the running cluster.
+        read: reads the configuration of a directory, or from the default locations if given None.
+        directory: that directory. None means the current one if it has a configuration, else that of the running
+            cluster.
         cluster: its name, needed if several run.
     """
     from quaestor_actors.adapters.records.launchers import adopt_process_environment, find_launched_cluster
@@ -207,7 +219,10 @@ def read_like_launcher(
 
 
 def _with_open_file_warnings(reading: ConfigurationReading) -> ConfigurationReading:
-    """Add a warning for each file that is being written, because no launcher uses it as it is."""
+    """Add a warning for each configuration file that is still open for writing.
+
+    No launcher uses such a file as it is.
+    """
     from quaestor_actors.adapters.machine.file_writers import FileWriteDetector
     from quaestor_actors.core.changes.unfinished_files import describe_open_file
 
@@ -216,7 +231,10 @@ def _with_open_file_warnings(reading: ConfigurationReading) -> ConfigurationRead
 
 
 def _with_limit_warnings(reading: ConfigurationReading, launcher: int | None) -> ConfigurationReading:
-    """Add a warning for each limit that the launcher may not set; `launcher` None: one started like this command."""
+    """Add a warning for each CPU or memory limit that the launcher is not allowed to set.
+
+    If `launcher` is None, assume a launcher that is started like this command.
+    """
     if not any(agent.has_limits for agent in reading.spec.agents):
         return reading
     from quaestor_actors.adapters.members.limit_rights import detect_cgroup_rights, find_unenforceable_limits
@@ -248,12 +266,12 @@ def read_cluster(
     is_tolerant: bool = False,
     previous: Configuration | None = None,
 ) -> ConfigurationReading:
-    """Read a cluster's files, from a directory or the default locations.
+    """Read a cluster's configuration files from a directory or the default locations.
 
     Args:
-        directory: the configuration directory; None: the default locations.
-        host: the name of this machine among the cluster's hosts; None: the host whose address this machine has.
-        environ: the environment; None: that of this process.
+        directory: the configuration directory, or None for the default locations.
+        host: the name of this machine among the cluster's hosts, or None for the host whose address this machine has.
+        environ: the environment, or None for that of this process.
         is_tolerant: warn if this machine lacks something for a part of the cluster, and continue.
         previous: read this configuration, whatever the files are now.
     """
@@ -280,7 +298,7 @@ def read_cluster(
 
 
 def _find_in_force(cluster: str) -> Configuration | None:
-    """Return the configuration with which a cluster runs or last ran, with the secrets that are still kept."""
+    """Return the configuration with which a cluster runs or last ran, including any secrets still stored."""
     from quaestor_actors.adapters.records import history, kept_secrets, runtime_directory
 
     directory = runtime_directory.find_base_directory(os.environ) / cluster
@@ -305,7 +323,10 @@ def _find_config_directory(directory: Path | None, file_name: str, previous: Con
 
 
 def read_cluster_or_balancer(directory: Path | None, *, host: str | None = None) -> ConfigurationReading:
-    """Read a cluster's files, else the file of a balancer that runs alone; arguments as for `read_cluster`."""
+    """Read a cluster's configuration files, or else those of a standalone balancer.
+
+    The arguments are those of `read_cluster`.
+    """
     from quaestor_actors.config import CLUSTER_FILE, find_leading_file
 
     found_directory, leading = find_leading_file(directory, cwd=find_current_directory())
@@ -315,7 +336,10 @@ def read_cluster_or_balancer(directory: Path | None, *, host: str | None = None)
 def read_load_balancer(
     directory: Path | None, *, is_tolerant: bool = False, previous: Configuration | None = None
 ) -> ConfigurationReading:
-    """Read the file of a balancer that runs alone; the arguments are those of `read_cluster`."""
+    """Read the configuration file of a standalone balancer.
+
+    The arguments are those of `read_cluster`.
+    """
     from quaestor_actors.config import LOAD_BALANCER_FILE, list_files_to_watch, load_balancer
 
     found = _find_config_directory(directory, LOAD_BALANCER_FILE, previous)

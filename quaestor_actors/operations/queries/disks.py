@@ -1,4 +1,4 @@
-"""The disks on which a cluster of this machine cannot write."""
+"""Finds the disks to which a cluster on this machine cannot write."""
 
 from __future__ import annotations
 

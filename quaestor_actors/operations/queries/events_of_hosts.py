@@ -1,4 +1,4 @@
-"""The events of a cluster on all its hosts, and of the groups of services on this host."""
+"""Reads the events of a cluster on all its hosts, and of the groups of services on this host."""
 
 from __future__ import annotations
 
@@ -24,26 +24,26 @@ if TYPE_CHECKING:
     from quaestor_actors.actors.messages.records import EventsReply
 
 MAX_EVENT_DELAY_S = 5.0
-"""The seconds by which another host may record an event late, so that the reader still gets it."""
+"""The maximum seconds by which another host may record an event late without the reader missing it."""
 DEFAULT_EVENT_COUNT = 50
 """The number of newest events to show if the user gives neither a number nor a period."""
 _NON_AGENT_FILE_STEMS = frozenset({"cluster", "hosts"})
-"""The names of the event files that the root and the hosts write."""
+"""The stems of the event files that belong to the root actor and the hosts actor instead of an agent."""
 
 
 class ClusterEventReader:
-    """Reads the events of all hosts: those of this host from its files, those of others by request.
+    """Reads a cluster's events, from this host's files and by request from the other hosts.
 
     All times are by the clock of this host.
     """
 
     def __init__(self, logs: Path | None, records: HostRecords, selectors: Sequence[str]) -> None:
-        """Begin with the oldest events.
+        """Create a reader that starts at the oldest event.
 
         Args:
-            logs: the cluster's log directory on this host; None: only groups have events.
+            logs: the cluster's log directory on this host, or None if only groups have events.
             records: the access to the other hosts' records.
-            selectors: members, agents, actors or groups, with or without a host; none: all.
+            selectors: members, agents, actors or groups, with or without a host. An empty sequence selects all.
         """
         self._log_directory = logs
         self._cluster_events = None if logs is None else ClusterEvents(logs)
@@ -54,19 +54,19 @@ class ClusterEventReader:
             host: self._normalize_selectors(names) for host, names in records.group_selectors_by_host(selectors).items()
         }
         self._answered_at: dict[str, float] = {}
-        """The time of the last request that each host has answered, in monotonic seconds."""
+        """The monotonic time of the last request that each host has answered, by host."""
         self._recent_remote_events: dict[HostEvent, None] = {}
-        """Events that other hosts may send again: each request covers a part of the one before."""
+        """The recent events of other hosts, kept to drop duplicates because successive requests overlap."""
         self.warnings: tuple[str, ...] = ()
         self.poll_interval_s = HOSTS_POLL_INTERVAL_S if records.has_other_hosts else POLL_INTERVAL_S
         self.has_other_hosts = records.has_other_hosts
 
     def read_newest(self, period: Period, count: int | None) -> list[HostEvent]:
-        """Return the newest events of a period, the oldest of them first.
+        """Return the newest events within a period, in chronological order.
 
         Args:
             period: the time range of the events.
-            count: their greatest number; None: all of this host, and as many as each other host sends.
+            count: their greatest number, or None for all of this host, and as many as each other host sends.
 
         Raises:
             NotRunningError: this host's root has ended, or does not answer.
@@ -86,7 +86,10 @@ class ClusterEventReader:
         return found if count is None else found[max(0, len(found) - count) :]
 
     def _normalize_selectors(self, selectors: Sequence[str]) -> tuple[str, ...]:
-        """Return the selectors, also in the spelling of the agents; `all` and `*` mean everything, like none."""
+        """Return the selectors together with their matching agent names, or an empty tuple for `all` or `*`.
+
+        An empty tuple selects everything.
+        """
         if any(each.lower() in ALL_SELECTORS and each not in self._agents for each in selectors):
             return ()
         # A group of services may have the name as it was typed.
@@ -103,7 +106,7 @@ class ClusterEventReader:
                 yield f"nothing is known of {name!r}: {meant}the agents are {format_name_list(self._agents)}"
 
     def list_watched_paths(self) -> list[Path]:
-        """Return the files of this host that new events change, and the directory where more may appear."""
+        """Return the local event files to watch for new events, and the directory where new files may appear."""
         rings = () if self._log_directory is None else (self._log_directory, *self._log_directory.glob("*.events"))
         return [*rings, self._group_events.path]
 
@@ -113,7 +116,10 @@ class ClusterEventReader:
         return selectors is not None and bool(filter_events([host_event.event], selectors))
 
     def compute_complete_until(self) -> dict[str, float]:
-        """Return the time for each host before which all events were returned, in seconds since the epoch."""
+        """Return each host's watermark, the time before which all its events have been returned.
+
+        The times are in seconds since the epoch.
+        """
         ago = time.monotonic() - time.time()
         return {host: at - ago - MAX_EVENT_DELAY_S for host, at in self._answered_at.items()}
 
@@ -125,7 +131,8 @@ class ClusterEventReader:
         """Return the new events of this host.
 
         Args:
-            changed: of `list_watched_paths`, those that have changed since the last call; none: this is not known.
+            changed: of `list_watched_paths`, those that have changed since the last call. It is empty if this is not
+                known.
         """
         self._answered_at[self._records.own_host] = time.monotonic()
         return self._read_local(among=() if self._log_directory in changed else changed)

@@ -1,4 +1,4 @@
-"""The events of the groups that services on this host have joined, as the peers daemon has written them."""
+"""Reads the events that the peers daemon has recorded for the groups on this host."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ EVENTS_FILE_NAME = "events.jsonl"
 
 
 class GroupEvents:
-    """Follows the events of groups, as `ClusterEvents` does those of a cluster."""
+    """Reads new events of groups from the peers daemon's event file, as `ClusterEvents` does for a cluster."""
 
     def __init__(self) -> None:
-        """Begin with the oldest event."""
+        """Create a reader that starts at the oldest event."""
         self.path = Path(get_daemon_directory()) / EVENTS_FILE_NAME
         self._follower = EventFollower(self.path)
 
     @property
     def exists(self) -> bool:
-        """Whether the event file exists: a service here has once joined a group."""
+        """Whether the groups' event file exists, which means that a service here has once joined a group."""
         return self.path.exists()
 
     def read_new(
@@ -34,7 +34,10 @@ class GroupEvents:
         until: float | None = None,
         count: int | None = None,
     ) -> list[Event]:
-        """Return the events that were added since the last call, see `ClusterEvents.added`."""
+        """Return the group events that were added since the last call.
+
+        See `ClusterEvents.read_new_events` for the arguments.
+        """
         newest = (
             event for line in reversed(self._follower.read_new_lines()) if (event := parse_event(line)) is not None
         )

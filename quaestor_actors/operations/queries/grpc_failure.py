@@ -1,4 +1,4 @@
-"""Why a gRPC server did not answer, and the remedy, as one line for people."""
+"""Explains in one line why a gRPC call failed, and what to do about it."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ _EXPLANATIONS_BY_SUBSTRING = {
     "Domain name not found": "there is no such host; is its name right?",
     "DNS resolution failed": "its name is not resolved; is it right, and does the name server answer?",
 }
-"""Cause and remedy for a piece of gRPC's text; the first piece that fits counts."""
+"""The cause and remedy of a connection error, by a substring of gRPC's error text.
+
+The first substring that matches is used.
+"""
 
 
 def explain_rpc_error(error: grpc.RpcError, *, address: str, access: ConnectionOptions, service: str) -> str:

@@ -1,4 +1,4 @@
-"""The history of a cluster that runs here or has run here, and whether its files are still those in force."""
+"""Reads a local cluster's configuration history, and checks whether its files differ from those in force."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def load_cluster_history(name: str | None) -> tuple[Path, ConfigurationHistory]:
     """Return the log directory of a cluster, and its history.
 
     Args:
-        name: the cluster's name; None: the only one that runs, else the one that ran last.
+        name: the cluster's name. None means the only one that runs, else the one that ran last.
 
     Raises:
         NotRunningError: no such cluster has run here.
@@ -49,7 +49,7 @@ def require_entry(history: ConfigurationHistory, number: int) -> HistoryEntry:
 
 
 def require_previous_good_entry(history: ConfigurationHistory) -> HistoryEntry:
-    """Return the last good entry before the one in force.
+    """Return the history entry of the last good configuration before the one in force.
 
     Raises:
         ConflictError: there is none.
@@ -60,7 +60,10 @@ def require_previous_good_entry(history: ConfigurationHistory) -> HistoryEntry:
 
 
 def list_changed_files(configuration: Configuration) -> tuple[str, ...]:
-    """Return the changed files, and changed links in their directory's path. Comments and spaces do not count."""
+    """Return the files and directory symlinks of a stored configuration that have since changed on disk.
+
+    Changes of comments and spaces do not count.
+    """
     links = read_symlinks(Path(configuration.folder))
     changed = [link for link, target in configuration.links.items() if links.get(link) != target]
     return (
@@ -70,7 +73,7 @@ def list_changed_files(configuration: Configuration) -> tuple[str, ...]:
 
 
 def _has_same_values(file: Path, content: bytes) -> bool:
-    """Return whether a file has the same values as this content."""
+    """Return whether a configuration file on disk has the same YAML values as the stored content."""
     try:
         if file.is_file() and file.read_bytes() == content:
             return True

@@ -1,4 +1,7 @@
-"""The records of a cluster on one machine; a cluster on several hosts has `MultiHostRecords`."""
+"""The single-host base class for fetching the events and output of other hosts.
+
+A cluster on several hosts has `MultiHostRecords`.
+"""
 
 from __future__ import annotations
 
@@ -13,16 +16,21 @@ if TYPE_CHECKING:
 
 
 class HostRecords:
-    """The access to other hosts' events and output, for a cluster that has none. See `MultiHostRecords`."""
+    """Fetches the events and output of other hosts, and returns nothing because there is only one host.
+
+    The subclass `MultiHostRecords` is for clusters with several hosts.
+    """
 
     own_host = ""
-    """The name of this host; empty where it is the only one."""
+    """The name of this host, or an empty string if it is the only host."""
     host_names: tuple[str, ...] = (own_host,)
     """The names of all hosts, in the order of the configuration."""
     has_other_hosts = False
 
     def group_selectors_by_host(self, selectors: Iterable[str]) -> dict[str, tuple[str, ...]]:
-        """Return the selectors for each host, without its name. Without selectors every host is meant.
+        """Group selectors by the host that they apply to, with the `@host` suffix removed.
+
+        Without selectors, every host is meant.
 
         Raises:
             ConflictError: a selector names a host that does not exist.
@@ -42,8 +50,8 @@ class HostRecords:
         Args:
             selectors: by host; others are not asked.
             since: the time of the oldest event for each host, in seconds since the epoch.
-            count: the greatest number of events of each host; None: as many as it sends.
-            until: the time of the newest event; None: now.
+            count: the greatest number of events of each host, or None for as many as it sends.
+            until: the time of the newest event, or None for now.
 
         Raises:
             NotRunningError: this host's root has ended, or does not answer.
@@ -62,7 +70,7 @@ class HostRecords:
 
         Args:
             selectors: by host; others are not asked.
-            count: the greatest number of lines of each member; None: as many as its host sends.
+            count: the greatest number of lines of each member, or None for as many as its host sends.
             period: the time range of the lines. A host of an earlier version sends its last lines, without times.
             positions: by host and member; of these members only the lines after the position.
 

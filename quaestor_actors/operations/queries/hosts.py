@@ -1,4 +1,6 @@
-"""Asking the hosts of a running cluster. A cluster on one machine is one host with an empty name.
+"""Sends requests to the hosts of a running cluster.
+
+A cluster on one machine counts as one host with an empty name.
 
 So commands need not know how many hosts there are. Among several hosts, the root of this host passes requests on and
 collects the answers. On one machine the command sends each request to the root itself: every version answers that.
@@ -34,11 +36,14 @@ from quaestor_actors.transport.running_clusters import (
 )
 
 THIS_HOST = ""
-"""The only host of a cluster on one machine; among several hosts the one on which the command runs."""
+"""The host name that stands for the host on which the command runs.
+
+On a single machine it is the only host.
+"""
 
 ANSWER_TIMEOUT_S = 3.0
 REPLACEMENT_TIMEOUT_S = 3.0
-"""How long a command waits for the successor of the actor that knows the other hosts."""
+"""The seconds that a command waits for the restart of the actor that tracks the other hosts."""
 POLL_INTERVAL_S = 0.1
 LIVENESS_CHECK_INTERVAL_S = 0.25
 """The seconds between two checks whether the actors have exited, while a command waits for a reply."""
@@ -49,7 +54,10 @@ RootSender = Callable[[Any, float], Any]
 """A function that sends a request to the root and returns the reply, or None after the given seconds."""
 
 _root_sender: list[RootSender] = []
-"""The sender of this process, if it is an actor of the cluster. Otherwise each request opens an endpoint."""
+"""The function with which this process sends requests to the root, if it is an actor of the cluster.
+
+Otherwise the list is empty, and each request opens an endpoint.
+"""
 
 
 def set_root_sender(sender: RootSender) -> None:
@@ -61,7 +69,7 @@ def find_running_cluster(name: str | None) -> Path:
     """Return the runtime directory of a running cluster of this user.
 
     Args:
-        name: the cluster's name; None: the only one that runs.
+        name: the cluster's name, or None for the only one that runs.
 
     Raises:
         NotRunningError: no cluster runs, or not the named one.
@@ -71,7 +79,7 @@ def find_running_cluster(name: str | None) -> Path:
 
 
 def read_own_host_name(directory: Path) -> str:
-    """Return the name of this host in a running cluster; empty on one machine.
+    """Return this host's name in a running cluster, or an empty string if it is the only host.
 
     Raises:
         NotRunningError: the cluster has stopped.
@@ -81,7 +89,9 @@ def read_own_host_name(directory: Path) -> str:
 
 @contextlib.contextmanager
 def connect_to_cluster(directory: Path) -> Iterator[tuple[ActorSystemConnection, SystemRecord]]:
-    """Open this process's own endpoint of a running cluster, and yield it with the record that names the root.
+    """Connect to a running cluster's actor system, and yield the connection and the system record.
+
+    The record has the root's address.
 
     Raises:
         NotRunningError: the cluster has stopped.
@@ -146,14 +156,14 @@ def ask_hosts(
     timeout_s: float = ANSWER_TIMEOUT_S,
     others_timeout_s: float | None = None,
 ) -> tuple[dict[str, HostView], dict[str, Any]]:
-    """Send requests to hosts of a cluster.
+    """Send requests to the hosts of a cluster, and return the hosts' views and their replies.
 
     Args:
         directory: the cluster's runtime directory.
         requests: one request for all hosts; or requests by host, where `THIS_HOST` must be alone. This function sets
             the id of each request.
         timeout_s: how long the command waits for this host, if it sends the request itself.
-        others_timeout_s: how long it waits for several hosts; None: a second.
+        others_timeout_s: how long it waits for several hosts, or None for one second.
 
     Returns:
         All hosts by name, in the order of the configuration, and the answers by host. The answer to a `StatusRequest`
@@ -173,7 +183,7 @@ def ask_hosts(
 def _ask_this_host(
     directory: Path, requests: list[Any], timeout_s: float
 ) -> tuple[dict[str, HostView], dict[str, Any]]:
-    """Send requests to the root of this host, and return the answers as those of a single host."""
+    """Send requests directly to this host's root, and return the host's view and replies like `ask_hosts`."""
     host, answers = _build_local_host_view(None), {}
     for request in requests:
         reply = _ask_own_root(directory, request, timeout_s)
@@ -207,7 +217,7 @@ def _build_local_host_view(tree: TreeView | None) -> HostView:
 def _ask_through_root(
     directory: Path, requests: WireMessage | Mapping[str, Any], hosts_timeout_s: float | None
 ) -> tuple[dict[str, HostView], dict[str, Any]]:
-    """Have the root of this host send the requests, and collect the answers."""
+    """Have this host's root forward the requests to the hosts, and return their views and replies."""
     # A cluster on one machine does not need this.
     from quaestor_actors.actors.messages.hosts import EVERY_HOST, HOST_TIMEOUT_S, HostsReply, HostsRequest
 
@@ -233,7 +243,7 @@ def _ask_through_root(
 
 
 def fetch_host_views(directory: Path) -> dict[str, HostView]:
-    """Return all hosts of a cluster by name, each with its current tree, or with its last one if it does not answer.
+    """Return the views of all hosts by name, each with its current or last known supervision tree.
 
     Raises:
         NotRunningError: this host's root has ended, or does not answer.
@@ -275,7 +285,10 @@ def fetch_cluster_status(directory: Path) -> ClusterStatus:
 
 
 def fall_back_to_local_status(directory: Path, error: NotRunningError) -> ClusterStatus:
-    """Return the status of this host after an error in asking every host; if there are no others, raise the error."""
+    """Return only this host's status after querying all hosts has failed.
+
+    If there are no other hosts, raise the error instead.
+    """
     if not read_own_host_name(directory):
         raise error
     return fetch_local_status(directory)
@@ -291,7 +304,7 @@ def fetch_status_of_all_hosts(directory: Path) -> ClusterStatus:
 
 
 def fetch_local_status_by_name(name: str | None) -> ClusterStatus:
-    """Return the status of a running cluster on this host, whether there are others or not.
+    """Return the named running cluster's status on this host only.
 
     Raises:
         NotRunningError: no such cluster runs, or it does not answer.
@@ -300,7 +313,10 @@ def fetch_local_status_by_name(name: str | None) -> ClusterStatus:
 
 
 def fetch_local_status(directory: Path) -> ClusterStatus:
-    """Return the status of the cluster with this runtime directory on this host; see `fetch_local_status_by_name`."""
+    """Return a running cluster's status on this host only, given its runtime directory.
+
+    See `fetch_local_status_by_name`.
+    """
     hosts, _ = ask_hosts(directory, {THIS_HOST: StatusRequest(request_id="")})
     return _build_cluster_status(directory, hosts, THIS_HOST)
 
@@ -320,11 +336,14 @@ def _build_cluster_status(directory: Path, hosts: Mapping[str, HostView], own: s
 
 
 def index_hosts_by_name(status: ClusterStatus) -> dict[str, HostView]:
-    """Return the hosts of a status by name; on one machine there is one, with an empty name."""
+    """Return the hosts in a cluster status by name.
+
+    On a single machine there is one host, with an empty name.
+    """
     return {host.name: host for host in status.hosts} or {THIS_HOST: _build_local_host_view(status.tree)}
 
 
 def explain_unreachable_host(host: HostView) -> str:
-    """Return, for people, why a host cannot be reached."""
+    """Return a message fragment that names an unreachable host and says why it cannot be reached."""
     state = "" if host.state == HostPresence.JOINED else f" is {host.state}"
     return f"{host.name}, which{state or ' is there'}: {host.reason}"

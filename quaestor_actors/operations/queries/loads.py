@@ -1,4 +1,4 @@
-"""What the balancers know of the members: their loads, and how many calls they fail."""
+"""Fetches the members' loads and call failure rates from the balancers."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from quaestor_actors.operations.queries.hosts import ask_hosts, fetch_cluster_st
 from quaestor_actors.operations.views.status import ClusterStatus, with_loads
 
 BALANCER_TIMEOUT_S = 1.0
-"""How long a command waits for a balancer that hangs."""
+"""The seconds that a command waits for a balancer's answer."""
 
 
 def fetch_status_with_loads(directory: Path) -> ClusterStatus:
-    """Return the status of a running cluster on all its hosts, with what the balancers know.
+    """Return a running cluster's status on all its hosts, including the members' loads from the balancers.
 
     Raises:
         NotRunningError: the cluster has stopped, or does not answer.
@@ -23,7 +23,7 @@ def fetch_status_with_loads(directory: Path) -> ClusterStatus:
 
 
 def add_loads(directory: Path, status: ClusterStatus) -> ClusterStatus:
-    """Return a status with what the balancers know, or with the fact that they do not answer."""
+    """Return a cluster status with the members' loads added, flagged as incomplete if a balancer is silent."""
     # A silent host has delayed the command once already.
     trees = {
         name: host.tree

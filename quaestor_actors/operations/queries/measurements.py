@@ -11,10 +11,10 @@ from quaestor_actors.operations.views.top import MachineLoad, TopMeasurements
 
 
 class UsageSampler:
-    """Measures members repeatedly. Each measurement has the CPU time that was used since the previous one."""
+    """Samples the resource usage of members, with the CPU time used since the previous sample."""
 
     def __init__(self) -> None:
-        """Start without a baseline."""
+        """Create a sampler that has no baseline measurement yet."""
         self._meter = UsageMeter()
 
     def record_baseline(self, status: ClusterStatus) -> None:
@@ -22,7 +22,7 @@ class UsageSampler:
         self._meter.measure(_list_local_pids(status))
 
     def measure(self, status: ClusterStatus) -> TopMeasurements:
-        """Measure the members of this host."""
+        """Measure the resource usage of this host's members, and the machine's load."""
         return TopMeasurements(usages=self._meter.measure(_list_local_pids(status)), machine=_measure_machine_load())
 
 

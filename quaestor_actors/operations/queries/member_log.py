@@ -25,11 +25,14 @@ class MemberLogReader:
     cluster: str
     member: str
     host: str
-    """The member's host; empty: this one, whose files can be read also while the cluster does not answer."""
+    """The member's host, or an empty string for this host.
+
+    This host's files can be read even while the cluster does not answer.
+    """
     _position: OutputPosition | None = field(default=None, init=False)
 
     def read_new_lines(self) -> list[TimedLine]:
-        """Return the lines since the last call. The first call returns the last existing lines.
+        """Return the log lines written since the last call, or the most recent lines on the first call.
 
         Raises:
             NotRunningError: the member's host does not answer, or the root of this one.

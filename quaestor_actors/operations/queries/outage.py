@@ -11,13 +11,16 @@ class OutageReporter:
     """Reports once that a server has stopped answering, and once that it answers again."""
 
     def __init__(self, get_server_name: Callable[[], str], report: Reporter) -> None:
-        """Report through `report`; `get_server_name` names the server, whose address may change."""
+        """Store the `report` callback and the function that returns the server's name.
+
+        The name is a function because the server's address may change.
+        """
         self._get_server_name = get_server_name
         self._report = report
         self._is_down = False
 
     def report_down(self, reason: str) -> None:
-        """Report that the server does not answer, unless that was reported."""
+        """Report that the server does not answer, unless this outage was already reported."""
         if not self._is_down:
             self._is_down = True
             self._report(f"{reason}; waiting until it answers again")

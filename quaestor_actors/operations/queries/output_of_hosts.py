@@ -1,4 +1,4 @@
-"""The output of members on all hosts: that of this host from its files, that of others by asking."""
+"""Reads the output of members, from this host's files and by request from the other hosts."""
 
 from __future__ import annotations
 
@@ -32,10 +32,10 @@ DEFAULT_LINE_COUNT = 100
 UNSELECTED_LINE_COUNT = 10
 """The default number of lines of each member if the user selects no member."""
 _MIN_BUFFER_BYTES, _MAX_BUFFER_BYTES, _TOTAL_BUFFER_BYTES = 4096, 65536, 2 << 20
-"""The limits of the bytes in memory while lines are merged: the least and most of each log, and of all logs."""
+"""The buffer sizes for merging logs: the minimum and maximum for each log, and the total for all logs."""
 _ALL_MEMBERS = ("*",)
 _START_POSITION = OutputPosition(offset=0, rotated=None)
-"""The position for a member that the previous reader did not know."""
+"""The position at the start of a log, used for a member for which there is no position to resume from."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,12 +44,12 @@ class OutputLines:
 
     member: str
     at: float | None
-    """The time of the lines in seconds since the epoch; None: not known."""
+    """The time at which the lines were written, in seconds since the epoch, or None if unknown."""
     texts: Sequence[bytes]
 
 
 def choose_default_line_count(selectors: Sequence[str], period: Period) -> int | None:
-    """Return how many lines of each member to show if the user gives no number; None: all."""
+    """Return the default number of log lines to show for each member, or None for all lines."""
     if period:
         return None
     return DEFAULT_LINE_COUNT if selectors else UNSELECTED_LINE_COUNT
@@ -69,13 +69,14 @@ class ClusterOutputReader:
         positions: Mapping[str, OutputPosition] | None = None,
         optional_selectors: Collection[str] = (),
     ) -> None:
-        """Find the files of this host, and ask the others for their lines.
+        """Find the selected members' log files on this host, and fetch their lines from the other hosts.
 
         Args:
             logs: the cluster's log directory on this host.
             records: the access to the other hosts' records.
-            selectors: members or agents, with or without a host; none: all.
-            count: the greatest number of lines of each member; None: all of this host, and as many as each other sends.
+            selectors: members or agents, with or without a host. An empty sequence selects all.
+            count: the greatest number of lines of each member, or None for all of this host, and as many as each other
+                sends.
             period: the time range of the lines.
             positions: what `collect_positions` returned to another reader, which this one replaces.
             optional_selectors: the selectors that need not name a member.
@@ -94,7 +95,7 @@ class ClusterOutputReader:
         by_host = records.group_selectors_by_host(selected)
         replies = records.fetch_output(by_host, count=count, period=period, positions=known)
         self.local_files = _find_local_files(logs, records, selected, replies, optional_selectors)
-        """The files of the members on this host."""
+        """The log files of the selected members on this host, by member name."""
         records.report_silent_hosts(by_host, replies)
         self._remote_outputs = {host: _index_outputs_by_member(host, reply) for host, reply in replies.items()}
         self.remote_positions = {
@@ -117,11 +118,11 @@ class ClusterOutputReader:
     def read_newest(
         self, *, has_times: bool, is_following: bool = False, max_line_bytes: int = MAX_LINE_BYTES
     ) -> Iterable[OutputLines]:
-        """Return the last lines in the order of their times.
+        """Return the most recent log lines of all selected members, sorted by time.
 
         Args:
             has_times: whether the lines need their times.
-            is_following: whether `read_new` shall continue after these lines.
+            is_following: whether `read_new_lines` shall continue after these lines.
             max_line_bytes: in bytes; a longer one is returned in parts.
         """
         if is_following:
@@ -182,7 +183,10 @@ class ClusterOutputReader:
             yield from self.consume_replies(fetch_output_after(self._records, self.remote_positions))
 
     def consume_replies(self, replies: Mapping[str, OutputReply]) -> Iterator[OutputLines]:
-        """Yield the lines in answers of other hosts, which may have been asked for several readers."""
+        """Yield this reader's log lines from other hosts' replies, and advance its positions.
+
+        The replies may have been requested for several readers.
+        """
         for host, reply in replies.items():
             for member, output in _index_outputs_by_member(host, reply).items():
                 if output.member in self.remote_positions.get(host, ()):
@@ -191,12 +195,12 @@ class ClusterOutputReader:
 
     @property
     def members_with_backlog(self) -> list[str]:
-        """The members on this host of which `read_new` has left something to read."""
+        """The members on this host whose logs still have unread lines after `read_new_lines`."""
         return [member for member, follower in self._followers.items() if follower.is_behind]
 
     @property
     def members_in_rotation(self) -> list[str]:
-        """The members on this host whose logs were about to be emptied: they must be checked again soon."""
+        """The members on this host whose logs are being rotated, and must be checked again soon."""
         return [member for member, follower in self._followers.items() if follower.position.is_rotating]
 
     def collect_positions(self) -> dict[str, OutputPosition]:
@@ -231,7 +235,10 @@ def _read_local_lines(member: str, path: Path, wanted: LineQuery) -> Iterator[Ou
 
 
 def extract_remote_lines(member: str, output: MemberOutput, period: Period) -> list[OutputLines]:
-    """Return the lines of a member on another host. A host of an earlier version does not send their times."""
+    """Return the log lines in another host's reply for one member, grouped by time.
+
+    A host of an earlier version does not send their times.
+    """
     if output.is_cut:
         emit_remark(f"{member}: there is more before this, on its host")
     if not output.times:
@@ -250,7 +257,10 @@ def merge_by_time(members: Sequence[Iterable[OutputLines]]) -> Iterable[OutputLi
 
 
 def _add_sort_keys(found: Iterable[OutputLines]) -> Iterator[tuple[float, OutputLines]]:
-    """Yield lines with a time that never goes back. Lines without a time follow those before them."""
+    """Yield each batch of lines with a sort key, which is a time that never decreases.
+
+    Lines without a time follow those before them.
+    """
     latest = 0.0
     for lines in found:
         latest = max(latest, lines.at or 0.0)
@@ -258,7 +268,7 @@ def _add_sort_keys(found: Iterable[OutputLines]) -> Iterator[tuple[float, Output
 
 
 def _index_outputs_by_member(host: str, reply: OutputReply) -> dict[str, MemberOutput]:
-    """Return the output of another host by the names that members have among several hosts."""
+    """Return the member outputs in another host's reply by qualified member name, such as `Worker/2@a3`."""
     return {qualify_with_host(output.member, host): output for output in reply.outputs}
 
 
@@ -269,7 +279,7 @@ def _find_local_files(
     replies: Mapping[str, OutputReply],
     optional_selectors: Collection[str],
 ) -> dict[str, Path]:
-    """Return the files of members on this host by the members' names.
+    """Return the log files of the selected members on this host, by member name.
 
     Raises:
         ConflictError: a selector names no member that has ever written anything, here or on another host.
@@ -295,7 +305,10 @@ def _find_local_files(
 
 
 def encode_json_lines(lines: OutputLines) -> str:
-    """Return lines of JSON. There may be millions with the same beginnings, so only the text is written anew."""
+    """Encode log lines as JSON lines with time, member and text.
+
+    There may be millions with the same beginning, so only the text is encoded for each line.
+    """
     fields: LogLineFields = {"time": None if lines.at is None else format_timestamp(lines.at), "member": lines.member}
     begin = json.dumps(fields)[:-1]
     return "".join([f'{begin}, "text": {json.dumps(text.decode(errors="replace"))}}}\n' for text in lines.texts])

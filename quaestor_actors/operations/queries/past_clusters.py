@@ -1,4 +1,4 @@
-"""Finds out how a stopped cluster came to stop, from the events that it has left."""
+"""Determines when and why a cluster stopped, from its recorded events."""
 
 from __future__ import annotations
 
@@ -16,14 +16,17 @@ from quaestor_actors.operations.views.folding import extract_cause
 from quaestor_actors.operations.views.text import format_clock_time
 
 _LAST_EVENT_COUNT = 100
-"""The number of last events to read from each writer. An orderly stop writes a few per agent after the reason."""
+"""The number of recent events to read from each event file to find why a cluster stopped.
+
+An orderly stop writes a few events per agent after the reason.
+"""
 
 
 def describe_last_shutdown(name: str | None) -> str:
-    """Return when and why a cluster has stopped, as a sentence; empty if it runs, or if that is not known.
+    """Return a sentence on when and why a cluster stopped, or an empty string if it runs or that is unknown.
 
     Args:
-        name: the cluster's name; None: the only one that has run here.
+        name: the cluster's name, or None for the only one that has run here.
     """
     with suppress(NotRunningError):
         find_running_cluster(name)

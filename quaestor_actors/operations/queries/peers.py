@@ -1,4 +1,4 @@
-"""Asks this user's peers daemon about the groups of services, or to make a leader hand over."""
+"""Queries this user's peers daemon for its groups, and asks it to hand over a group's leadership."""
 
 from __future__ import annotations
 
@@ -17,15 +17,18 @@ if TYPE_CHECKING:
 
 ANSWER_TIMEOUT_S = 3.0
 HAND_OVER_TIMEOUT_S = 15.0
-"""The seconds to wait for a hand-over. The daemon itself gives up earlier."""
+"""The seconds to wait for a leadership hand-over.
+
+The peers daemon itself gives up earlier.
+"""
 
 
 class HandOverTimeoutError(OperationError):
-    """The leader has not ended its work in time, and hands over later."""
+    """A group's leader has not finished its work in time, and will hand over the leadership later."""
 
 
 _HAND_OVER_ERRORS: dict[FailureKind, type[OperationError]] = {"timeout": HandOverTimeoutError, "etcd": OperationError}
-"""The error for each kind of failure that is no conflict."""
+"""The exception class for each kind of failed leadership hand-over, other than a conflict."""
 
 
 def get_daemon_directory() -> str:
@@ -34,7 +37,9 @@ def get_daemon_directory() -> str:
 
 
 def fetch_daemon_status() -> DaemonSnapshot | None:
-    """Return the status of the peers daemon; None: no daemon runs, so no service here is in a group.
+    """Return the status of the peers daemon, or None if no daemon runs.
+
+    Without a daemon, no service here is in a group.
 
     Raises:
         NotRunningError: it does not answer.
@@ -45,7 +50,7 @@ def fetch_daemon_status() -> DaemonSnapshot | None:
 
 
 def fetch_groups() -> tuple[GroupView, ...]:
-    """Return the groups that the peers daemon knows; none if no daemon runs.
+    """Return the groups that the peers daemon knows, or an empty tuple if no daemon runs.
 
     Raises:
         NotRunningError: it does not answer.
@@ -61,11 +66,11 @@ def fetch_groups() -> tuple[GroupView, ...]:
 
 
 def hand_over_leadership(group: str, to: str | None) -> str | None:
-    """Have the leader of a group hand over, and return the next leader; None: no daemon runs.
+    """Hand over a group's leadership, and return the new leader, or None if no peers daemon runs.
 
     Args:
         group: its name.
-        to: the next leader; None: the next in line.
+        to: the next leader, or None for the next in line.
 
     Raises:
         ConflictError: the group has no leader, or no such member that may lead.
@@ -104,5 +109,5 @@ def _ask_daemon(question: ServiceMessage, timeout_s: float) -> DaemonMessage | N
 
 
 def _format_requester() -> str:
-    """Return the current user as `user@host`, for the reason that others see."""
+    """Return the current user as `user@host`, to record who requested a hand-over."""
     return f"{find_user_name()}@{socket.gethostname()}"

@@ -1,4 +1,4 @@
-"""The records of a cluster: events, and the output of members. Each host keeps its own in a log directory.
+"""Locates a cluster's events and member output, which each host keeps in its own log directory.
 
 A command reads the files of this host itself, also while nothing runs, and asks the other hosts for theirs.
 """
@@ -19,16 +19,16 @@ from quaestor_actors.transport.running_clusters import find_own_cluster, get_own
 from quaestor_actors.util.bounded import UnresponsiveError
 
 POLL_INTERVAL_S = 0.25
-"""The seconds between two polls of a command that follows records."""
+"""The seconds between two polls for new events or output with `--follow`."""
 HOSTS_POLL_INTERVAL_S = 0.5
-"""The seconds between two polls if there are other hosts to ask."""
+"""The seconds between two polls for new events or output in a cluster with several hosts."""
 
 
 def find_log_directory(name: str | None) -> Path:
     """Return the log directory of a cluster that runs on this machine, or has run.
 
     Args:
-        name: the cluster's name; None: the only one that runs, else the one that ran last.
+        name: the cluster's name. None means the only one that runs, else the one that ran last.
 
     Raises:
         NotRunningError: there are no logs of it, or none at all.
@@ -65,7 +65,7 @@ def require_log_directory(directory: Path) -> Path:
 
 
 def read_logs_error(directory: Path) -> str:
-    """Return why the launcher with this runtime directory cannot write its logs on another disk; empty: it can."""
+    """Return why a cluster's launcher cannot write its logs on another disk, or an empty string if it can."""
     try:
         error_text = os.fsdecode((directory / runtime_directory.LOGS_ERROR_NAME).read_bytes())
     except OSError:
@@ -74,7 +74,10 @@ def read_logs_error(directory: Path) -> str:
 
 
 def describe_cluster_choice(directory: Path) -> str:
-    """Return which stopped cluster a command shows by default, and the others; empty if there is no choice."""
+    """Return a remark that names the stopped cluster chosen by default and the alternatives.
+
+    It is empty if there is no choice.
+    """
     # With hundreds of agents, this is much quicker than checking all logs.
     if is_cluster_running(directory.name):
         return ""
@@ -85,7 +88,7 @@ def describe_cluster_choice(directory: Path) -> str:
 
 
 def _list_clusters_latest_first(base: Path) -> list[str]:
-    """Return the clusters that have left logs.
+    """Return the names of the clusters that have left logs, the most recently active first.
 
     Raises:
         OperationError: only another user can read the logs.
@@ -120,7 +123,7 @@ def is_cluster_running(cluster: str) -> bool:
 
 
 def open_host_records_by_name(cluster: str) -> HostRecords:
-    """Return the access to the events and output of a cluster's other hosts.
+    """Return an object that fetches events and output from the named cluster's other hosts.
 
     Raises:
         NotRunningError: the cluster runs on several hosts, and the root of this one does not answer.
@@ -134,7 +137,7 @@ def open_host_records_by_name(cluster: str) -> HostRecords:
 
 
 def open_host_records(directory: Path) -> HostRecords:
-    """Return the access to the events and output of other hosts, for the cluster with this runtime directory.
+    """Return an object that fetches events and output from a cluster's other hosts, given its runtime directory.
 
     Raises:
         NotRunningError: the cluster has stopped, or its root does not answer.

@@ -1,4 +1,4 @@
-"""The registry of a running cluster, as its balancers know it."""
+"""Fetches the service registry of a running cluster, as its balancers know it."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ from quaestor_actors.operations.queries.hosts import ask_root
 from quaestor_actors.operations.views.registry import RegistryContents, convert_registration_view, sort_entries
 
 CONTENTS_TIMEOUT_S = 30.0
-"""The seconds to wait for the contents. A reply with tens of thousands of locations takes seconds."""
+"""The seconds to wait for the registry's contents.
+
+A reply with tens of thousands of locations takes seconds.
+"""
 
 
 def fetch_registry_contents(directory: Path) -> RegistryContents:
@@ -36,7 +39,7 @@ def fetch_registry_contents(directory: Path) -> RegistryContents:
 
 
 def fetch_registry_state(directory: Path) -> RegistryView | None:
-    """Return the state of a running cluster's registry; None: the registry is being started.
+    """Return the state of a running cluster's registry, or None while the registry is starting.
 
     Raises:
         NotRunningError: the cluster has stopped, or does not answer.

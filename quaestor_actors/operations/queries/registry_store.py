@@ -1,4 +1,4 @@
-"""The registry in etcd, as commands use it: find an etcd that answers, read what is registered, remove an entry."""
+"""Reads and removes the entries of the service registry in etcd for the `quaestor registry` commands."""
 
 from __future__ import annotations
 
@@ -42,14 +42,19 @@ from quaestor_actors.operations.views.text import escape_unprintable
 T = TypeVar("T")
 
 ATTEMPTS_PER_ENDPOINT = 2
-"""How often a command tries each endpoint: one may be busy, or etcd may elect a leader at the moment."""
+"""The number of times that a command tries each etcd endpoint.
+
+An endpoint may be busy, or etcd may be electing a leader.
+"""
 
 
 @asynccontextmanager
 async def query_first_available_store(
     specs: Sequence[StoreSpec], query: Callable[[Store], Awaitable[T]]
 ) -> AsyncIterator[tuple[Store, T]]:
-    """Yield the first store that answers a query, and its answer; try each endpoint of each store.
+    """Run a query against each etcd store in order, and yield the first store that answers and its answer.
+
+    Each endpoint of each store is tried.
 
     Args:
         specs: the stores in order.
@@ -98,7 +103,7 @@ async def _query_with_retries(
 
 
 async def read_contents(store: Store) -> RegistryContents:
-    """Return everything that is registered, with owners and leases."""
+    """Return all entries of the registry in an etcd store, with their owners and leases."""
     listing = await store.range(location_key.PREFIX)
     owners, leases = await asyncio.gather(read_owners(store), _read_leases(store, listing))
     entries = []
@@ -155,21 +160,27 @@ def _list_foreign_keys(listing: Listing) -> tuple[str, ...]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RemovalTarget:
-    """An entry that a command removes."""
+    """The registry entry that `quaestor registry remove` is asked to remove."""
 
     keys: tuple[str, ...]
-    """The possible keys of the entry. The first one is a prefix of the others."""
+    """The etcd keys that the entry may have.
+
+    The first one is a prefix of the others.
+    """
     name: str
-    """The name for messages."""
+    """The entry's name as shown in messages."""
 
 
 def build_key_target(key: str) -> RemovalTarget:
-    """Return the removal target with exactly this key, whether it is a location or not."""
+    """Return a removal target for exactly this etcd key, even if it is not a location's key."""
     return RemovalTarget(keys=(key,), name=f"the key {escape_unprintable(key)}")
 
 
 def build_location_target(location: Location, *, use_tls: bool | None) -> RemovalTarget:
-    """Return the removal target of a location; `use_tls` None: with or without TLS, as it is registered."""
+    """Return a removal target for a service location.
+
+    If `use_tls` is None, the target matches the location with or without TLS.
+    """
     plain, secure = replace(location, use_tls=False), replace(location, use_tls=True)
     if use_tls is None:
         return RemovalTarget(
@@ -181,13 +192,13 @@ def build_location_target(location: Location, *, use_tls: bool | None) -> Remova
 
 
 async def find_entries(store: Store, target: RemovalTarget) -> tuple[KeyValue, ...]:
-    """Return the entries that match a target."""
+    """Return the etcd entries whose keys match a removal target."""
     listing = await store.range(target.keys[0])
     return tuple(entry for entry in listing.entries if entry.key in target.keys)
 
 
 async def remove_entry(store: Store, target: RemovalTarget, found: tuple[KeyValue, ...], *, is_forced: bool) -> str:
-    """Remove the entry that was found, and return its key.
+    """Delete the matching registry entry from etcd, and return its key.
 
     Raises:
         OperationError: there is no such entry, or etcd did not answer whether it was removed.

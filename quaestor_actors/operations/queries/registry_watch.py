@@ -1,4 +1,4 @@
-"""Follows the registry of an etcd or of a running cluster, and shows each change once, also after outages."""
+"""Watches the registry in etcd or in a running cluster, and prints each change once, even after an outage."""
 
 from __future__ import annotations
 
@@ -42,10 +42,13 @@ ChangePrinter = Callable[[Sequence[EntryChange]], None]
 
 
 class StoreWatch:
-    """Shows every change in a store. After an outage it lists everything, and shows the differences."""
+    """Watches the registry in an etcd store, and prints every change.
+
+    After an outage it lists all entries again, and prints the differences.
+    """
 
     def __init__(self, store: Store, *, print_changes: ChangePrinter, report: Reporter) -> None:
-        """Begin without entries.
+        """Create a watcher that knows no registry entries yet.
 
         Args:
             store: the store to follow.
@@ -62,7 +65,9 @@ class StoreWatch:
         self._task_error: BaseException | None = None
 
     async def run(self, owners: Mapping[int, LeaseOwner]) -> NoReturn:
-        """Show the entries, and then each change; `owners` are those known so far.
+        """Print the current registry entries, and then each change, until an error occurs.
+
+        `owners` are the lease owners known so far.
 
         Raises:
             StoreDeniedError: the store refuses the login.
@@ -95,7 +100,7 @@ class StoreWatch:
             state = follower.clear_resolved_outage(state)
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Run a request to the store; `run` raises an unexpected error of it."""
+        """Run a store request as a background task, whose unexpected error `run` will raise."""
         task = asyncio.create_task(coroutine)
         task.add_done_callback(self._record_task_error)
         return task

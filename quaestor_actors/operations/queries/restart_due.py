@@ -1,4 +1,4 @@
-"""Whether a cluster runs other code than is installed now."""
+"""Detects whether a cluster needs a restart because the installed code has changed since it started."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ CODE_REPLACED_MESSAGE = (
 
 
 def is_restart_due(directory: Path) -> bool:
-    """Return whether the package was replaced under the cluster of a runtime directory."""
+    """Return whether the installed package was replaced since this cluster started."""
     record = runtime_directory.read_system_record(directory)
     if record is None:
         return False
@@ -26,7 +26,7 @@ def is_restart_due(directory: Path) -> bool:
 
 
 def _uses_same_installation(directory: Path) -> bool:
-    """Return whether a launcher has loaded libraries from the directory in which this command's package is."""
+    """Return whether a cluster's launcher has loaded libraries from this command's package installation."""
     if (launcher := runtime_directory.find_launcher_pid(directory)) is None:
         return False
     try:
@@ -37,6 +37,6 @@ def _uses_same_installation(directory: Path) -> bool:
 
 
 def describe_restart(directory: Path) -> str:
-    """Return how to restart a cluster."""
+    """Return a sentence that tells the user how to restart a cluster."""
     down = format_command("down", directory.parent, directory.name)
     return f"restart its service, or run `{down}` and `{format_launch_command(directory)}`"

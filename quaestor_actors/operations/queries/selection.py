@@ -1,4 +1,4 @@
-"""The part of a cluster's status that a user wants to see."""
+"""Filters a cluster's status down to the members and agents that a user has selected."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from quaestor_actors.operations.views.status import ClusterStatus, filter_status
 
 
 def restrict_status(status: ClusterStatus, selectors: Sequence[str]) -> ClusterStatus:
-    """Return the part of a status that concerns some members or agents; without selectors all of it.
+    """Return the part of a cluster status that matches the selectors, or all of it if there are none.
 
     Raises:
         ConflictError: a selector names no member and no agent.
@@ -31,7 +31,7 @@ def restrict_status(status: ClusterStatus, selectors: Sequence[str]) -> ClusterS
 def no_member(
     cluster: str, unknown: Sequence[str], hosts: Mapping[str, HostView], *, effect: str = ""
 ) -> ConflictError:
-    """Return the error for selectors that name no member, with the names that there are.
+    """Return the error for selectors that match no member, with suggestions of existing names.
 
     Args:
         cluster: its name.

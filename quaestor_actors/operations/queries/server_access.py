@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConnectionOptions:
-    """How to connect to a server, and how long to wait for its answer."""
+    """The TLS settings and the timeout for a command's calls to a gRPC server."""
 
     timeout_s: float
     use_tls: bool = False
@@ -25,7 +25,7 @@ class ConnectionOptions:
 
     @contextmanager
     def open_channel(self, address: str) -> Iterator[grpc.Channel]:
-        """Return a channel to a server, which connects with the first call.
+        """Open a gRPC channel to a server. The channel connects on the first call.
 
         Raises:
             OperationError: a file that the options name cannot be used.

@@ -1,4 +1,4 @@
-"""Whether registered services serve: all of them are asked at once, by gRPC's health protocol."""
+"""Checks the health of all registered services concurrently, with gRPC's health protocol."""
 
 from __future__ import annotations
 
@@ -20,21 +20,30 @@ if TYPE_CHECKING:
     import grpc
 
 ANSWER_TIMEOUT_S = 2.0
-"""The time for each answer, connecting included."""
+"""The timeout of one health check, including the time to connect."""
 TOTAL_TIMEOUT_S = 5.0
-"""The time for all answers. The health of services without an answer by then is left out."""
+"""The timeout for all health checks together.
+
+Services that have not answered by then are left out of the result.
+"""
 MAX_CONCURRENT_SERVERS = 100
-"""The number of servers that are asked at once. With more, this process would be too slow for their answers."""
+"""The maximum number of servers whose health is checked concurrently.
+
+With more, this process would be too slow for their answers.
+"""
 SLOW_SERVER_S = 0.25
-"""The seconds after which a server no longer counts towards the limit, so that lost machines hold up no others."""
+"""The seconds after which an unanswered server stops counting towards `MAX_CONCURRENT_SERVERS`.
+
+This keeps lost machines from delaying the checks of the others.
+"""
 MAX_CHECKS_PER_SERVER = 20
-"""The number of services of one server that are asked at once."""
+"""The maximum number of concurrent health checks on one server."""
 
 
 def check_services_health(
     locations: Iterable[Location], tls: Mapping[str, ClientTls]
 ) -> dict[Location, LocationHealth]:
-    """Return the health of each service that could be asked in time.
+    """Check the health of the services at the given locations, and return the results that arrive in time.
 
     Args:
         locations: the locations of the services.
@@ -50,7 +59,7 @@ def check_services_health(
 
 
 def collect_service_tls(spec: ClusterSpec) -> dict[str, ClientTls]:
-    """Return the files for connections to services with TLS, by service, from the agents of a configuration."""
+    """Return the client TLS files for each service that uses TLS in a cluster's configuration."""
     balanced = () if spec.balancer is None else spec.balancer.agents
     agents = (*spec.agents, *spec.static_agents, *balanced)
     return {
@@ -62,7 +71,9 @@ def collect_service_tls(spec: ClusterSpec) -> dict[str, ClientTls]:
 
 
 def read_cluster_service_tls(directory: Path) -> dict[str, ClientTls]:
-    """Return the TLS files by service for a running cluster; none if its configuration files are gone.
+    """Return the client TLS files for each service of a running cluster.
+
+    The result is empty if the cluster's configuration files are gone.
 
     Raises:
         ConfigError: its configuration has errors now.
@@ -107,7 +118,7 @@ async def _check_servers(
 async def _check_server(
     address: str, files: ClientTls | None, locations: list[Location], found: dict[Location, LocationHealth]
 ) -> None:
-    """Ask one server for all its services, over one connection, and add each answer to `found`."""
+    """Check the health of all services of one server over one connection, and add the results to `found`."""
     from grpc_health.v1 import health_pb2_grpc
 
     from quaestor_actors.adapters.connections.server_connection import connect

@@ -1,4 +1,4 @@
-"""The records of a cluster on several hosts: the other hosts are asked for theirs."""
+"""Fetches events and member output from the other hosts of a multi-host cluster."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ from quaestor_actors.operations.remarks import emit_remark
 
 
 class MultiHostRecords(HostRecords):
-    """The access to other hosts' events and output, for a cluster on several hosts."""
+    """The reader of other hosts' events and member output in a multi-host cluster."""
 
     has_other_hosts = True
 
     def __init__(self, directory: Path, own_host: str) -> None:
-        """Find out which hosts there are.
+        """Ask the local root actor for the cluster's hosts.
 
         Args:
             directory: the cluster's runtime directory.
@@ -38,7 +38,7 @@ class MultiHostRecords(HostRecords):
         self.host_names = tuple(self._hosts)
 
     def group_selectors_by_host(self, selectors: Iterable[str]) -> dict[str, tuple[str, ...]]:
-        """Return the selectors for each host, see `HostRecords`."""
+        """Group the selectors by the host that they apply to. See `HostRecords`."""
         named = [split_selector(text, self.host_names) for text in selectors]
         if not named:
             return dict.fromkeys(self.host_names, ())
@@ -103,7 +103,7 @@ class MultiHostRecords(HostRecords):
         return {host: answers[host] for host in self.host_names if host in answers}
 
     def report_silent_hosts(self, asked_hosts: Iterable[str], answers: Iterable[str]) -> None:
-        """Emit a remark for each other host that did not answer."""
+        """Tell the user about each remote host that was asked but did not answer."""
         for host in asked_hosts:
             if host != self.own_host and host not in answers:
                 emit_remark(f"left out: {explain_unreachable_host(self._hosts[host])}")

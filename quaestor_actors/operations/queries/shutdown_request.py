@@ -1,4 +1,4 @@
-"""Asks the root of this host to stop its cluster."""
+"""Asks this host's root actor to stop its cluster."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ POLL_INTERVAL_S = 0.5
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ShutdownAnswer:
-    """The root's answer to a request to stop the cluster."""
+    """The root actor's answer to a request to stop the cluster."""
 
     tree: TreeView
     is_understood: bool
-    """Whether the cluster stops now. An earlier version does not know the request."""
+    """Whether the cluster is now stopping. False if it runs an earlier version without this request."""
 
 
 def request_shutdown(directory: Path, *, with_members: bool, force: bool) -> ShutdownAnswer:
-    """Ask the root of this host to stop its cluster.
+    """Ask this host's root actor to stop its cluster.
 
     Args:
         directory: the cluster's runtime directory.

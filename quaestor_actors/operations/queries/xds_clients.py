@@ -18,7 +18,7 @@ class XdsClientReport:
 
     rows: tuple[XdsClientRow, ...]
     warnings: tuple[str, ...]
-    """The messages that say which hosts or clients are missing."""
+    """The warnings that name the hosts or clients missing from the report."""
 
 
 def list_xds_addresses(status: ClusterStatus) -> tuple[str, ...]:

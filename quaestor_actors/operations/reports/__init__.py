@@ -1,1 +1,1 @@
-"""The lists that commands and the HTTP API show: one function for each of them."""
+"""Fetches the listings that commands and the HTTP API show, with one function per listing."""

@@ -1,4 +1,4 @@
-"""The state of a member or an agent, the reason, and the next step, on one screen."""
+"""Gathers the data for `quaestor explain`: the state of a member or agent, its reason and next step."""
 
 from __future__ import annotations
 
@@ -49,17 +49,23 @@ if TYPE_CHECKING:
     from quaestor_actors.operations.views.xds import XdsClientRow
 
 EVENTS_TO_FETCH = 300
-"""The number of events to fetch. A screen shows a few of them, and folds repeated failures."""
+"""The number of events that `quaestor explain` fetches.
+
+It shows only a few of them, and collapses repeated failures.
+"""
 OUTPUT_LINES_TO_FETCH = 60
-"""The number of output lines to fetch. A screen shows a few of them, and folds repeated ones."""
+"""The number of a member's output lines that `quaestor explain` fetches.
+
+It shows only a few of them, and collapses repeated lines.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ExplainLayout:
-    """The layout options of an explanation."""
+    """The layout options for the output of `quaestor explain`."""
 
     width: int | None = None
-    """The width of the terminal in cells; None: lines are not wrapped."""
+    """The width of the terminal in columns, or None if lines are not wrapped."""
     is_wide: bool = False
     """Whether all events are shown in a table with all columns."""
 
@@ -72,7 +78,7 @@ def fetch_explain_listing(
     has_groups: bool = True,
     other_problems: int = 0,
 ) -> OutputListing[Event]:
-    """Return the screen of `quaestor explain`.
+    """Fetch the output of `quaestor explain` for a member, agent, actor, service or group.
 
     Args:
         directory: the cluster's runtime directory.
@@ -109,7 +115,7 @@ def fetch_explain_listing(
 def fetch_group_listing(
     subject: str, error: QuaestorError, width: ExplainLayout = ExplainLayout()
 ) -> OutputListing[Event]:
-    """Return the screen of a group of services, or of one of its members.
+    """Fetch the output of `quaestor explain` for a peer group or one of its members.
 
     Args:
         subject: `shop`, or `shop/server_a`.
@@ -127,7 +133,10 @@ def fetch_group_listing(
 
 
 def _find_service(directory: Path, subject: str) -> ServiceExplanation | None:
-    """Return what is known of a service; None: it has no location, and no xDS client follows it."""
+    """Fetch the locations, loads, xDS clients and events of a service for `quaestor explain`.
+
+    Return None if the service has no location and no xDS client subscribes to it.
+    """
     from quaestor_actors.core.xds.names import build_resource_name
     from quaestor_actors.operations.queries.registry import fetch_registry_contents
     from quaestor_actors.operations.queries.xds_clients import fetch_xds_clients
@@ -158,7 +167,7 @@ def _find_service(directory: Path, subject: str) -> ServiceExplanation | None:
 
 
 def _find_group(subject: str, groups: Sequence[GroupView], error: QuaestorError) -> GroupExplanation:
-    """Return what is known of a group, or of one of its members.
+    """Find the named peer group or peer, and return its state and events for `quaestor explain`.
 
     Args:
         subject: `shop`, or `shop/server_a`.
@@ -186,7 +195,7 @@ def _find_group(subject: str, groups: Sequence[GroupView], error: QuaestorError)
 
 
 def fetch_explanation(directory: Path, subject: str) -> MemberExplanation | ActorExplanation:
-    """Return what is known of a member, an agent or an actor of a running cluster.
+    """Fetch the data that `quaestor explain` shows about a member, an agent or an actor.
 
     Args:
         directory: the cluster's runtime directory.
@@ -220,7 +229,7 @@ def fetch_explanation(directory: Path, subject: str) -> MemberExplanation | Acto
 def _find_rejecting_clients(
     directory: Path, explanation: MemberExplanation, status: ClusterStatus
 ) -> tuple[XdsClientRow, ...]:
-    """Return the xDS clients that reject something about the services of a member, or of all members of an agent."""
+    """Return the xDS clients that reject a resource of the explained member's or agent's services."""
     # Most clusters serve no xDS.
     from quaestor_actors.operations.queries.xds_clients import fetch_xds_clients
 
@@ -231,7 +240,7 @@ def _find_rejecting_clients(
 
 
 def _choose_host(hosts: dict[str, HostView], text: str, own: str) -> tuple[str, HostView]:
-    """Return the name without its host suffix, and the host on which to explain it."""
+    """Split a name such as `Worker/2@a3` into the bare name and the host that runs it."""
     subject, name = split_selector(text, hosts)
     if name is not None:
         if name not in hosts:
@@ -247,7 +256,10 @@ def _choose_host(hosts: dict[str, HostView], text: str, own: str) -> tuple[str, 
 
 
 def _match_spelling(tree: TreeView, subject: str) -> str:
-    """Return a name as the tree spells it: upper and lower case do not matter where only one name is alike."""
+    """Return a member, agent or actor name with the capitalisation that the supervision tree uses.
+
+    Case is ignored only if exactly one name matches.
+    """
     agents = [agent.agent for agent in tree.agents]
     actors = [actor.name for actor in tree.actors]
     names = [*agents, *(member.member for member in tree.members), *actors]
@@ -261,7 +273,7 @@ def _has_subject(tree: TreeView, subject: str) -> bool:
 
 
 def _build_explanation(tree: TreeView, subject: str) -> MemberExplanation | ActorExplanation:
-    """Return what the tree of a host shows of a member, an agent or an actor.
+    """Build the explanation of a member, an agent or an actor from its host's supervision tree.
 
     Raises:
         ConflictError: there is nothing of that name.
@@ -296,7 +308,7 @@ def _build_explanation(tree: TreeView, subject: str) -> MemberExplanation | Acto
 def _add_local_records(
     directory: Path, explanation: MemberExplanation | ActorExplanation, subject: str
 ) -> MemberExplanation | ActorExplanation:
-    """Add the events, the output and the start time from this machine's files and processes."""
+    """Return the explanation with events, output and process start time read from this machine."""
     try:
         logs = require_log_directory(directory)
     except UnresponsiveError as error:
@@ -319,7 +331,7 @@ def _add_local_records(
 def _add_remote_records(
     directory: Path, host: str, explanation: MemberExplanation | ActorExplanation, subject: str
 ) -> MemberExplanation | ActorExplanation:
-    """Add the events and the output from another host's files."""
+    """Return the explanation with events and output fetched from another host."""
     # Explaining a member of this host does not need this.
     from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, OutputReply, OutputRequest
 
@@ -340,7 +352,7 @@ def _add_remote_records(
 
 
 def _find_agent(tree: TreeView, agent_type: str) -> AgentView | None:
-    """Return an agent by its type."""
+    """Return the agent with the given type name, or None if the tree has none."""
     return next((each for each in tree.agents if each.agent == agent_type), None)
 
 
@@ -354,7 +366,10 @@ def _read_start_time(member: MemberView) -> float | None:
 
 
 def _decode_and_mask_lines(lines: Iterable[bytes], directory: Path) -> tuple[str, ...]:
-    """Decode a member's output and mask the secrets in it, as people paste explanations into tickets."""
+    """Decode a member's output lines and mask the secrets in them.
+
+    People paste explanations into tickets.
+    """
     texts = [line.decode(errors="replace") for line in lines]
     if secrets := kept_secrets.read_secret_values(directory):
         from quaestor_actors.core.secrets.masking import mask_secrets

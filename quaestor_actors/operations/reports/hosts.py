@@ -1,4 +1,4 @@
-"""The hosts of a cluster, as this host knows them."""
+"""Fetches the list of a cluster's hosts for `quaestor hosts`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from quaestor_actors.operations.views.listing import OutputListing
 
 
 def fetch_hosts_listing(directory: Path) -> OutputListing[HostRow]:
-    """Return the list of `quaestor hosts`.
+    """Fetch the listing that `quaestor hosts` prints.
 
     Raises:
         NotRunningError: the cluster has stopped, or does not answer.

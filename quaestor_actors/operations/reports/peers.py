@@ -1,4 +1,4 @@
-"""The groups that services of this user have joined here."""
+"""Fetches the peer groups that this user's services on this machine have joined."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ HOW_TO_JOIN_REMARK = "a Python service joins with quaestor_actors.cluster.Cluste
 
 
 def fetch_peers_listing(name: str | None) -> OutputListing[PeerRow]:
-    """Return the list of `quaestor peers`.
+    """Fetch the listing that `quaestor peers` prints.
 
     Args:
         name: of a group; None: all groups.

@@ -1,4 +1,4 @@
-"""The members of a cluster, with what else its operator should see: disks, groups, members without their cluster."""
+"""Fetches the output of `quaestor status`: members, disk errors, peer groups and orphaned members."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 def fetch_status_listing(directory: Path, status: ClusterStatus, *, width: int | None = None) -> OutputListing[Any]:
-    """Return the list of `quaestor status`.
+    """Fetch the listing that `quaestor status` prints.
 
     Args:
         directory: the cluster's runtime directory.
@@ -63,7 +63,7 @@ def fetch_status_listing(directory: Path, status: ClusterStatus, *, width: int |
 def _compare_canaries(
     directory: Path, status: ClusterStatus, width: int | None
 ) -> tuple[tuple[str, ...], list[CanarySideDocument]]:
-    """Return the lines that compare canaries with the other members, and the same as plain data."""
+    """Compare the canary members with the other members, and return text lines and JSON data."""
     trees = (host.tree for host in index_hosts_by_name(status).values() if host.is_current)
     if not any(tree is not None and tree.change is not None and tree.change.canary for tree in trees):
         return (), []
@@ -78,7 +78,7 @@ def _compare_canaries(
 
 
 def _describe_groups() -> tuple[tuple[str, ...], list[Mapping[str, object]]]:
-    """Return the lines about the groups that services here have joined, and the same as plain data."""
+    """Describe the peer groups that local services have joined, as text lines and JSON data."""
     try:
         reply = fetch_daemon_status()
     except QuaestorError as error:
@@ -94,7 +94,7 @@ def _describe_groups() -> tuple[tuple[str, ...], list[Mapping[str, object]]]:
 
 
 def _describe_orphans() -> tuple[tuple[str, ...], list[OrphanDocument]]:
-    """Return the lines about members that outlive their stopped cluster, and the same as plain data."""
+    """Describe the members that still run after their cluster has stopped, as text lines and JSON data."""
     if not (left := find_all_orphans(os.environ)):
         return (), []
     # There are seldom any.

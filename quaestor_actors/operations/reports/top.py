@@ -1,4 +1,4 @@
-"""One page of `quaestor top`: the members and their use of the machine, those with problems first."""
+"""Fetches one page of `quaestor top`: the members' resource usage, with problems listed first."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from quaestor_actors.operations.views.listing import OutputListing
 from quaestor_actors.operations.views.top import TopRow, build_top_listing
 
 CPU_SAMPLE_PERIOD_S = 0.5
-"""The seconds over which the page's CPU use is measured."""
+"""The seconds over which `quaestor top` measures CPU usage for one page."""
 
 
 def fetch_top_listing(directory: Path, selectors: Sequence[str]) -> OutputListing[TopRow]:
-    """Return one page, after a measurement.
+    """Measure the members' resource usage and return one page of `quaestor top`.
 
     Raises:
         NotRunningError: the cluster has stopped, or does not answer.

@@ -1,4 +1,4 @@
-"""The clients that get their services by xDS, and what they have."""
+"""Fetches the xDS clients of a cluster and their resources for `quaestor xds`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ XDS_EXAMPLE = "xds: {port: 18000}"
 
 
 def fetch_xds_listing(directory: Path, status: ClusterStatus, services: Sequence[str]) -> OutputListing[XdsClientRow]:
-    """Return the list of `quaestor xds`.
+    """Fetch the listing that `quaestor xds` prints.
 
     Args:
         directory: the runtime directory of the cluster, or of a balancer that runs alone.

@@ -1,1 +1,4 @@
-"""Pure functions that turn the state of a cluster into lists, documents and text: one module for each list."""
+"""Pure functions that turn the state of a cluster into tables, JSON documents and text.
+
+There is one module for each listing.
+"""

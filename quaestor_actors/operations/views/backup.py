@@ -1,4 +1,4 @@
-"""Describes a backup, and what its restore changes."""
+"""Describes a backup and the changes that restoring it would make."""
 
 from __future__ import annotations
 
@@ -14,29 +14,32 @@ from quaestor_actors.operations.views.text import escape_unprintable
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RestorePlan:
-    """What a restore changes."""
+    """The changes that restoring a backup makes."""
 
     etcd_name: str = ""
     """The name of the etcd that is restored; empty if there is none."""
     value_changes: Mapping[tuple[str, str], Counter[str]] = field(default_factory=dict)
-    """The counts of changed keys by group and state, from `core.backup.changes.count_changes`."""
+    """The numbers of etcd keys that the restore changes, by peer group and state name.
+
+    They come from `core.backup.changes.count_changes`.
+    """
     leaders: Mapping[str, str] = field(default_factory=dict)
-    """The leaders whose terms end, by group."""
+    """The current leader of each group whose term the restore ends."""
     jobs: Mapping[JobName, JobHistory] = field(default_factory=dict)
     floating_jobs: Mapping[JobName, JobHistory] = field(default_factory=dict)
     steps: tuple[str, ...] = ()
     restarted_members: Mapping[str, int] = field(default_factory=dict)
-    """The floating members that get a new token, each with the pid that has the old one."""
+    """The current pid of each floating member that is restarted to get a new fencing token."""
     other_started_members: tuple[str, ...] = ()
-    """The other floating members that get a new token: they have ended, or their host is silent."""
+    """The floating members that get a new fencing token but have ended or are on an unresponsive host."""
     unknown_jobs: tuple[str, ...] = ()
-    """The jobs of the backup that no host has."""
+    """The jobs that are in the backup but are not configured on any host."""
     silent_hosts: tuple[str, ...] = ()
-    """The hosts that do not answer, each with the reason."""
+    """The hosts that do not answer, each as a text that includes the reason."""
 
 
 def describe_backup(backup: Backup) -> str:
-    """Return the origin, the time and the extent of a backup."""
+    """Return one line that says where and when a backup was taken and how much it contains."""
     groups = f"the group {min(backup.groups)}" if len(backup.groups) == 1 else "groups"
     origin = f"the cluster {backup.cluster}" if backup.cluster else groups
     counts = {"group": backup.groups, "value": backup.values, "job record": backup.jobs, "step record": backup.steps}
@@ -49,7 +52,7 @@ def describe_backup(backup: Backup) -> str:
 
 
 def list_changes(plan: RestorePlan) -> list[str]:
-    """Return a line for each change."""
+    """Return one line of text for each change that restoring a backup makes."""
     return list(map(escape_unprintable, _iter_change_lines(plan)))
 
 

@@ -1,4 +1,4 @@
-"""The last good configuration and the one of the canaries side by side: pure functions."""
+"""Pure functions that compare canary members with the members on the last good configuration."""
 
 from __future__ import annotations
 
@@ -23,13 +23,16 @@ if TYPE_CHECKING:
 
 _STARTING_STATES = frozenset({MemberState.STARTING, f"successor {MemberState.STARTING}"})
 _FIRST_STATES = frozenset({MemberState.STARTING, MemberState.SERVING})
-"""The states in which a member first has a configuration: a new start, or a successor that already serves."""
+"""The states that a member can be in when it first runs with a changed configuration.
+
+It is either starting anew, or its successor already serves.
+"""
 _PREVIOUS_PREFIX = "former "
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CanarySide:
-    """The members of an agent that have the same configuration, while a canary runs."""
+    """The statistics of either the canary members or the unchanged members of one agent."""
 
     agent: str
     host: str
@@ -42,7 +45,7 @@ class CanarySide:
     failures: int
     """The number of unexpected exits since the canary began."""
     restarts: int
-    """The number of restarts since the canary began, without the one that applied the canary."""
+    """The number of restarts since the canary began, excluding the restart that applied the canary."""
     load: float | None
     """The mean load of the members that the balancer offers; None if it offers none."""
     error_rate: float | None
@@ -58,7 +61,9 @@ class _FailureCounts:
 def build_canary_sides(
     trees: Mapping[str, TreeView], events: Mapping[str, Sequence[Event]], loads: Mapping[str, Sequence[LoadView]]
 ) -> list[CanarySide]:
-    """Return both sides of each agent that the canary changes, the last good configuration first.
+    """Return the statistics of the unchanged and the canary members of each agent under a canary.
+
+    The members with the last good configuration come first.
 
     Args:
         trees: by host; the only host of a cluster on one machine has an empty name.
@@ -124,12 +129,12 @@ def _count_failures_and_restarts(member: MemberView, events: Sequence[Event]) ->
 
 
 def format_side_table(sides_to_show: Sequence[CanarySide], width: int | None) -> list[str]:
-    """Return both sides as a table that fits a terminal."""
+    """Format the comparison of canary and unchanged members as a table that fits the terminal."""
     return render_table(_COLUMNS, sides_to_show, width=width, has_colours=False)
 
 
 def build_side_documents(sides_to_show: Iterable[CanarySide]) -> list[CanarySideDocument]:
-    """Return both sides as plain data."""
+    """Return the comparison of canary and unchanged members as JSON data."""
     return [
         {
             "agent": each.agent,

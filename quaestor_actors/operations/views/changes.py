@@ -1,4 +1,4 @@
-"""Describes the outcome of a host's last configuration change, for people: pure functions.
+"""Pure functions that describe the outcome of a host's last configuration change as text.
 
 A configuration that is in force on all members needs no words.
 """
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.status import ConfigurationDocument
 
 TRIAL_RESULTS = frozenset({ConfigurationOutcome.TRIAL, ConfigurationOutcome.CANARY})
-"""The results of a configuration that only some members may have so far."""
+"""The outcomes that mean a configuration is still being tried, so only some members may have it."""
 
 
 def format_change_lines(
@@ -32,7 +32,9 @@ def format_change_lines(
     *,
     is_elsewhere: bool = False,
 ) -> list[str]:
-    """Return a line on the outcome of the last configuration, with advice; none if it is in force.
+    """Describe the outcome of the last configuration change, with advice for the user.
+
+    Return no lines if the configuration is in force.
 
     Args:
         change: the last configuration; None: the cluster has no files.
@@ -54,7 +56,7 @@ def format_change_lines(
 
 
 def format_refusal_lines(config_errors: Sequence[str]) -> list[str]:
-    """Return a line on the first error in the changed files; none if they have no errors."""
+    """Return a line about the first error in the changed configuration files, or no line if they are valid."""
     if not config_errors:
         return []
     first, *others = config_errors
@@ -76,7 +78,7 @@ def _describe_trial(change: ConfigurationView, agents: Sequence[AgentView], now:
 
 
 def describe_trial_progress(agents: Iterable[AgentView]) -> str:
-    """Return how many members of these agents have the configuration on trial: `1 of 4 members has it`.
+    """Describe how many members already run the configuration on trial: `1 of 4 members has it`.
 
     Empty if it changes none of them.
     """
@@ -85,7 +87,7 @@ def describe_trial_progress(agents: Iterable[AgentView]) -> str:
 
 
 def count_trial_members(agents: Iterable[AgentView]) -> tuple[int, int]:
-    """Return how many members of these agents the configuration on trial changes, and how many of them have it."""
+    """Count the members that the configuration on trial affects, and those that already run it."""
     affected = changed = 0
     for agent in agents:
         affected, changed = affected + agent.affected, changed + agent.changed
@@ -93,18 +95,24 @@ def count_trial_members(agents: Iterable[AgentView]) -> tuple[int, int]:
 
 
 def find_first_settle_time(agents: Iterable[AgentView]) -> float | None:
-    """Return when the first successor will have proven itself; None: it has, or does not serve yet."""
+    """Return the time at which the first successor's settle time ends.
+
+    Return None if the settle time has ended, or the successor does not serve yet.
+    """
     return min((agent.settles_at for agent in agents if agent.settles_at is not None), default=None)
 
 
 def describe_settle_time(agents: Iterable[AgentView], now: float) -> str:
-    """Say how long the first successor must still serve; empty if it is done, or is not serving yet."""
+    """Describe how much of the first successor's settle time remains.
+
+    Return an empty string if the settle time has ended, or the successor does not serve yet.
+    """
     settles_at = find_first_settle_time(agents)
     return "" if settles_at is None else f"the first successor must serve for {max(1, ceil(settles_at - now))}s more"
 
 
 def build_change_document(change: ConfigurationView | None) -> ConfigurationDocument | None:
-    """Return the last configuration as plain data."""
+    """Return the last configuration change as JSON data."""
     if change is None:
         return None
     return {

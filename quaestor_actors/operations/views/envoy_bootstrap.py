@@ -1,4 +1,4 @@
-"""Builds the bootstrap with which Envoy gets its clusters from the balancers: a pure function.
+"""Builds the bootstrap configuration that connects Envoy to the balancers' xDS control plane.
 
 Envoy defines its shape, and nothing here reads it, so it has the type of any JSON.
 """
@@ -16,11 +16,11 @@ if TYPE_CHECKING:
     from quaestor_actors.util.json_types import Json, JsonObject
 
 CONTROL_PLANE_CLUSTER = "quaestor"
-"""The name of the control plane among the clusters of Envoy."""
+"""The name of the Envoy cluster that points to the xDS control plane."""
 
 
 def build_envoy_bootstrap(plane: ControlPlaneTarget) -> JsonObject:
-    """Return the part of Envoy's configuration with which it gets its clusters, and reports its calls."""
+    """Return the Envoy bootstrap configuration for fetching clusters by xDS and reporting load."""
     source: JsonObject = {"resource_api_version": "V3", "ads": {}}
     # By default Envoy waits up to 30 s before it checks whether a balancer is back.
     retry_policy = {"retry_back_off": {"base_interval": "0.1s", "max_interval": "2s"}}
@@ -86,7 +86,7 @@ def _build_health_checks(plane: ControlPlaneTarget) -> JsonObject:
 
 
 def _build_secrets(tls: ClientTls) -> list[JsonObject]:
-    """Return the files for services with TLS, by the names that their clusters use."""
+    """Return Envoy's static secrets for TLS services, under the names that the xDS clusters refer to."""
     secrets: list[JsonObject] = [{"name": CA_SECRET_NAME, "validation_context": _build_validation_context(tls)}]
     if tls.client_certificate is not None:
         secrets.append({"name": CERTIFICATE_PROVIDER, "tls_certificate": _build_tls_certificate(tls)})

@@ -1,4 +1,4 @@
-"""Events as a list, and as single lines: pure functions."""
+"""Pure functions that format events as a table or as single lines."""
 
 from __future__ import annotations
 
@@ -38,7 +38,10 @@ _PEER_STATE_COLOURS: dict[str, Colour] = {
     GroupEventState.GONE: Colour.YELLOW,
     GroupEventState.NO_LEADER: Colour.RED,
 }
-"""The colours of the states in a group's events. A group's other states are the names of its leaders."""
+"""The colour for each state in the events of a peer group.
+
+A group's other states are the names of its leaders.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,7 +56,9 @@ class HostEvent:
 def build_host_events_listing(
     host_events: Sequence[HostEvent], *, cluster: str, zone: tzinfo | None = None, remarks: Sequence[str] = ()
 ) -> OutputListing[Event]:
-    """Return events as a list; if the cluster has several hosts, each subject has its host: `Worker/2@a3`.
+    """Build the listing of events from one or more hosts.
+
+    If the cluster has several hosts, each subject includes its host: `Worker/2@a3`.
 
     Args:
         host_events: the oldest first.
@@ -74,7 +79,7 @@ def build_host_events_listing(
 
 
 def build_event_columns(zone: tzinfo | None) -> tuple[Column[Event], ...]:
-    """Return the columns of a list of events."""
+    """Return the columns of the events table."""
     return (
         Column(
             title="DATE",
@@ -108,12 +113,18 @@ def build_event_columns(zone: tzinfo | None) -> tuple[Column[Event], ...]:
 
 
 def format_event_state(event: Event, state: str) -> str:
-    """Format an event's state for people. A group's state is its leader's name, which stays unchanged."""
+    """Format an event's state for display.
+
+    A group's state is its leader's name, which stays unchanged.
+    """
     return state if event.kind is EventKind.PEERS else format_state(state)
 
 
 def format_event_reason(event: Event) -> str:
-    """Return the reason of an event for people. A member serves because it was restarted, not because it had failed."""
+    """Format an event's reason for display, with a restart named before the failure that caused it.
+
+    A member serves because it was restarted, not because it had failed.
+    """
     found = (
         _RESTART_REASON_PATTERN.fullmatch(event.reason)
         if event.after in {MemberState.STARTING, MemberState.SERVING}
@@ -123,12 +134,12 @@ def format_event_reason(event: Event) -> str:
 
 
 def choose_event_colour(event: Event) -> Colour | None:
-    """Return the colour of the new state."""
+    """Return the colour for the state that an event changes to."""
     return _PEER_STATE_COLOURS.get(event.after) if event.kind is EventKind.PEERS else choose_state_colour(event.after)
 
 
 def build_event_document(event: Event) -> EventDocument:
-    """Return an event as plain data."""
+    """Return an event as JSON data."""
     return {
         "at": format_timestamp(event.at),
         "kind": event.kind.value,
@@ -147,7 +158,10 @@ def build_event_document(event: Event) -> EventDocument:
 
 
 def format_event_line(event: Event, *, zone: tzinfo | None = None) -> tuple[TextSpan, ...]:
-    """Return an event as a line that needs no header; its columns line up with those of other events."""
+    """Format an event as one line whose columns align with the lines of other events.
+
+    The line needs no header.
+    """
     before, after = format_event_state(event, event.before or ""), format_event_state(event, event.after)
     arrow = f"{before} -> " if before else ""
     padding = " " * max(0, _STATES_WIDTH - len(arrow) - len(after))
@@ -159,5 +173,8 @@ def format_event_line(event: Event, *, zone: tzinfo | None = None) -> tuple[Text
 
 
 def _to_local_time(at: float, zone: tzinfo | None) -> datetime:
-    """Return a time since the epoch in local time, in which other logs are written."""
+    """Convert seconds since the epoch to local time.
+
+    Other logs are written in local time too.
+    """
     return datetime.fromtimestamp(at).astimezone(zone)

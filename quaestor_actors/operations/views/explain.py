@@ -1,4 +1,4 @@
-"""A member, an agent or an actor on one screen, with its events: pure functions."""
+"""Pure functions that format the output of `quaestor explain` for a member, an agent or an actor."""
 
 from __future__ import annotations
 
@@ -69,11 +69,11 @@ if TYPE_CHECKING:
 
 _LABEL_WIDTH = 12
 MAX_EVENTS = 10
-"""The maximum number of events on a screen. Repeated failures count as one."""
+"""The maximum number of events that `quaestor explain` shows. Repeated failures count as one."""
 MAX_OUTPUT_LINES = 10
-"""The maximum number of output lines on a screen. Repeated lines appear once."""
+"""The maximum number of output lines that `quaestor explain` shows. Repeated lines appear once."""
 _MAX_MEMBERS = 10
-"""The maximum number of members that an agent's screen names."""
+"""The maximum number of members that `quaestor explain` lists for an agent."""
 
 _NEXT_STEP_BY_ACTOR_STATE: dict[str, str] = {
     ActorState.FAILED: "nothing, until its configuration changes or the cluster is started again",
@@ -98,7 +98,7 @@ class MemberExplanation:
     """All members of the agent."""
     supervisor: ActorView | None
     process_started_at: float | None
-    """The start time of the member's process, in epoch seconds; None if it has none or it is unknown."""
+    """The start time of the member's process in epoch seconds, or None if there is none or it is unknown."""
     events: tuple[Event, ...]
     """The recent events, newest first."""
     output: tuple[str, ...]
@@ -109,9 +109,9 @@ class MemberExplanation:
     host: HostView | None = None
     """The host of the member or agent, if the cluster has several hosts."""
     change: ConfigurationView | None = None
-    """The last configuration of the host; None: the cluster has no files."""
+    """The host's last configuration change, or None if the cluster has no configuration files."""
     rejecting_clients: tuple[XdsClientRow, ...] = ()
-    """The xDS clients of the agent's services that reject a resource."""
+    """The xDS clients that reject a resource of the agent's services."""
 
     @property
     def host_name(self) -> str:
@@ -136,7 +136,9 @@ class ActorExplanation:
 def build_explain_listing(
     explanation: MemberExplanation, *, width: int | None = None, is_wide: bool = False, zone: tzinfo | None = None
 ) -> OutputListing[Event]:
-    """Return the screen of a member or an agent; its rows are the events.
+    """Build the output of `quaestor explain` for a member or an agent.
+
+    The rows of the listing are the events.
 
     Args:
         explanation: about the member or the agent.
@@ -168,14 +170,20 @@ def build_explain_listing(
 
 
 def find_actor(tree: TreeView, name: str) -> ActorView | None:
-    """Return an actor of a tree by its name; the prefix `actor/` of a user's actor may be left out."""
+    """Return the actor with the given name from a supervision tree, or None.
+
+    The prefix `actor/` of a user's actor may be left out.
+    """
     return next((each for each in tree.actors if each.name in {name, f"actor/{name}"}), None)
 
 
 def build_actor_listing(
     explanation: ActorExplanation, *, width: int | None = None, is_wide: bool = False, zone: tzinfo | None = None
 ) -> OutputListing[Event]:
-    """Return the screen of an actor, as `build_explain_listing` does for a member."""
+    """Build the output of `quaestor explain` for an actor.
+
+    `build_explain_listing` does the same for a member.
+    """
     actor = explanation.actor
     name = qualify_with_host(
         actor.name.removeprefix("actor/"), "" if explanation.host is None else explanation.host.name
@@ -221,7 +229,7 @@ def _format_title(explanation: MemberExplanation) -> Line:
 
 
 def _list_host_facts(host: HostView | None, now: float) -> list[tuple[str, str]]:
-    """Return the state of a host that does not answer; nothing for any other."""
+    """Return a labelled line about the host if it is not answering, or an empty list otherwise."""
     if host is None or host.is_current:
         return []
     last = format_duration(now - (host.tree_at or now))
@@ -252,7 +260,7 @@ def _list_member_facts(explanation: MemberExplanation, one: MemberView) -> list[
 
 
 def _list_change_facts(explanation: MemberExplanation) -> list[tuple[str, str]]:
-    """Return how the last configuration concerns the member or the agent; nothing if it does not."""
+    """Return labelled lines on how the last configuration change affects the member or agent, if at all."""
     agent, change = explanation.agent, explanation.change
     if change is None or not (agent.affected or change.reason.startswith(f"{agent.agent}/")):
         return []
@@ -328,7 +336,7 @@ def _list_agent_facts(explanation: MemberExplanation) -> list[tuple[str, str]]:
 
 
 def format_labelled_facts(facts: list[tuple[str, str]], width: int | None) -> list[Line]:
-    """Format each fact with its label in front, wrapped at `width`; None keeps each fact on one line."""
+    """Format (label, text) pairs as aligned lines, wrapped at `width` unless that is None."""
     lines: list[Line] = []
     for label, text in facts:
         text_width = None if width is None else max(20, width - _LABEL_WIDTH - 2)
@@ -340,7 +348,7 @@ def format_labelled_facts(facts: list[tuple[str, str]], width: int | None) -> li
 
 
 def format_event_lines(events: Sequence[Event], now: float, *, has_subjects: bool) -> list[Line]:
-    """Return the latest events with their ages, below a title; repeated failures are one line."""
+    """Format the latest events with their ages under a title, collapsing repeated failures into one line."""
     lines: list[Line] = [(("", None),), (("events, the newest first", None),)]
     for each in fold_repeated_failures(events)[:MAX_EVENTS]:
         event = each.event
@@ -371,7 +379,7 @@ def _format_repeated_failures(each: FoldedEvent, now: float, *, has_subjects: bo
 
 
 def _format_advice_lines(explanation: MemberExplanation, width: int | None) -> list[Line]:
-    """Return what the user can do, as the last lines of the screen."""
+    """Format the "what to do" section that ends the output of `quaestor explain`."""
     lines = [line for text in _list_advice(explanation) for line in wrap_text(text, width, first="  ")]
     return [(("", None),), (("what to do", None),), *(((line, None),) for line in lines)] if lines else []
 
@@ -426,7 +434,10 @@ def _build_document(explanation: MemberExplanation) -> ExplainMemberDocument:
 
 
 def _build_actor_document(explanation: ActorExplanation) -> ExplainActorDocument:
-    """Return an actor in the shape of the document of a member, whose `supervisor` is the actor itself."""
+    """Return an actor's explanation as JSON data with the same keys as a member's explanation.
+
+    The key `supervisor` holds the actor itself.
+    """
     return {
         "schemaVersion": SCHEMA_VERSION,
         "cluster": explanation.cluster,

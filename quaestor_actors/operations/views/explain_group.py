@@ -1,4 +1,4 @@
-"""A group of services, or one of its members, on one screen: pure functions."""
+"""Pure functions that format the output of `quaestor explain` for a peer group or one of its members."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from quaestor_actors.operations.views.peers_documents import GroupExplanationDocument
 
 MAX_MEMBERS = 10
-"""The maximum number of members that a group's screen names."""
+"""The maximum number of members that `quaestor explain` lists for a group."""
 
 ALREADY_LEADER_REASON = "it led already when the peers daemon started"
 
@@ -50,12 +50,15 @@ class GroupExplanation:
 
     @property
     def subject(self) -> str:
-        """The name that `quaestor explain` takes."""
+        """The group's or member's name in the form that `quaestor explain` accepts, such as `shop/server_a`."""
         return self.group.group if self.peer is None else f"{self.group.group}/{self.peer.identifier}"
 
 
 def is_relevant_event(event: Event, group: GroupView, peer: PeerView | None) -> bool:
-    """Return whether an event belongs on the screen. For a member, that includes the start and end of its terms."""
+    """Return whether an event concerns the explained group or member.
+
+    For a member, that includes the start and end of its terms as leader.
+    """
     if peer is None or event.subject == f"{group.group}/{peer.identifier}":
         return True
     return event.subject == group.group and peer.identifier in {event.before, event.after}
@@ -64,7 +67,10 @@ def is_relevant_event(event: Event, group: GroupView, peer: PeerView | None) -> 
 def build_group_listing(
     explanation: GroupExplanation, *, width: int | None = None, is_wide: bool = False, zone: tzinfo | None = None
 ) -> OutputListing[Event]:
-    """Return the screen of a group or a member, as `build_explain_listing` does for a member of a cluster."""
+    """Build the output of `quaestor explain` for a peer group or one of its members.
+
+    `build_explain_listing` does the same for a member of a cluster.
+    """
     facts = (
         _list_group_facts(explanation) if explanation.peer is None else _list_peer_facts(explanation, explanation.peer)
     )
@@ -164,7 +170,7 @@ def _list_etcd_facts(group: GroupView, now: float) -> list[tuple[str, str]]:
 
 
 def _build_document(explanation: GroupExplanation) -> GroupExplanationDocument:
-    """Return a group in the shape of the document of a member."""
+    """Return a group's explanation as JSON data with the same keys as a cluster member's explanation."""
     return {
         "schemaVersion": SCHEMA_VERSION,
         "cluster": "",

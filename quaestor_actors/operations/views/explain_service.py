@@ -1,4 +1,4 @@
-"""A service on one screen: its locations, and the xDS clients that follow it. Pure functions."""
+"""Pure functions that format a service's locations and xDS clients for `quaestor explain`."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.listings import ExplainServiceDocument
 
 MAX_LOCATIONS = 10
-"""The maximum number of locations that the screen names."""
+"""The maximum number of locations that `quaestor explain` lists for a service."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,7 +47,10 @@ class ServiceExplanation:
 def build_service_listing(
     explanation: ServiceExplanation, *, width: int | None = None, is_wide: bool = False, zone: tzinfo | None = None
 ) -> OutputListing[Event]:
-    """Return the screen of a service, as `build_explain_listing` does for a member."""
+    """Build the output of `quaestor explain` for a service.
+
+    `build_explain_listing` does the same for a member.
+    """
     title = f"service {explanation.service}: {_format_count(len(explanation.entries), 'location')}"
     if explanation.clients:
         title += f", {_format_count(len(explanation.clients), 'xDS client')}"
@@ -94,7 +97,7 @@ def _describe_location(entry: RegistryEntry, loads: Mapping[str, LoadView]) -> s
 
 
 def _build_document(explanation: ServiceExplanation) -> ExplainServiceDocument:
-    """Return a service in the shape of the document of a member."""
+    """Return a service's explanation as JSON data with the same keys as a member's explanation."""
     return {
         "schemaVersion": SCHEMA_VERSION,
         "cluster": explanation.cluster,

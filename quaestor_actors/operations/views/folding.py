@@ -1,4 +1,4 @@
-"""Folds a member's repeated failures and repeated output, so that they show once: pure functions."""
+"""Pure functions that collapse a member's repeated failures and repeated output lines."""
 
 from __future__ import annotations
 
@@ -14,28 +14,31 @@ _MIN_REPEATED_LINES = 3
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FoldedEvent:
-    """An event, or several failures of one member with the same cause and everything between them."""
+    """A single event, or a series of one member's events collapsed because they share a failure cause."""
 
     event: Event
-    """The newest of the folded events."""
+    """The newest event of the collapsed series."""
     failures: int
-    """The number of failures among the folded events."""
+    """The number of failures in the collapsed series of events."""
     since: float
-    """The time of the first failure; for a single event, the time of that event."""
+    """The time of the first failure, or the event's own time if nothing was collapsed."""
 
     @property
     def is_repeated(self) -> bool:
-        """Whether there are several failures."""
+        """Whether this entry stands for more than one failure."""
         return self.failures > 1
 
 
 def extract_cause(reason: str) -> str:
-    """Return the beginning of a reason. Reasons begin with the cause, and details follow after a semicolon."""
+    """Return the cause in a reason text, which is the part before the first semicolon.
+
+    Reasons begin with the cause, and details follow.
+    """
     return reason.partition("; ")[0]
 
 
 def fold_repeated_failures(events: Iterable[Event]) -> list[FoldedEvent]:
-    """Return the events with each run of repeated failures folded into one.
+    """Collapse each series of failures with the same cause into one entry.
 
     Args:
         events: the newest first, of one or several members.
@@ -65,7 +68,9 @@ def _normalise_cause(event: Event) -> str:
 
 
 def count_repeated_tail_lines(lines: Sequence[str]) -> int:
-    """Return how many lines at the end repeat the ones before them, apart from numbers; 0 if none do.
+    """Return the length of the block of lines that repeats at the end of the output, or 0 if none does.
+
+    Lines that differ only in numbers count as equal.
 
     A service that fails again and again writes the same each time, with other times and pids. One or two lines do not
     count: they need little space, and may differ in what matters.

@@ -1,4 +1,4 @@
-"""The configurations of a cluster as a list, and one of them with all that is known of it: pure functions."""
+"""Pure functions that format the configuration history as a table, or one entry in detail."""
 
 from __future__ import annotations
 
@@ -41,13 +41,13 @@ class HistoryRow:
 
     @property
     def result(self) -> str:
-        """The result for people."""
+        """The configuration's outcome as display text, such as `in force`."""
         is_proven = self.entry.result is ConfigurationOutcome.GOOD
         return _IN_FORCE if self.is_in_force and is_proven else format_state(self.entry.result)
 
     @property
     def colour(self) -> Colour | None:
-        """The colour of the result; None for a configuration that is no longer in force."""
+        """The colour of the outcome, or None for a good configuration that is no longer in force."""
         return Colour.GREEN if self.result == _IN_FORCE else _RESULT_COLOURS.get(self.entry.result)
 
     @property
@@ -62,7 +62,7 @@ class HistoryRow:
 def build_history_listing(
     history: ConfigurationHistory, *, cluster: str, remarks: Sequence[str] = (), zone: tzinfo | None = None
 ) -> OutputListing[HistoryRow]:
-    """Return all entries, the newest last.
+    """Build the table of the configuration history, with the newest entry last.
 
     Args:
         history: the history.
@@ -88,7 +88,7 @@ def build_entry_listing(
     width: int | None = None,
     zone: tzinfo | None = None,
 ) -> OutputListing[HistoryRow]:
-    """Return the screen of one entry.
+    """Build the detailed view of one entry of the configuration history.
 
     Args:
         history: the history.
@@ -129,7 +129,10 @@ def build_entry_listing(
 
 
 def _format_section(title: str, lines: Iterable[str], width: int | None) -> Iterator[tuple[TextSpan, ...]]:
-    """Yield a title and its lines, wrapped but never cut: any line may be the one that matters."""
+    """Yield a section's title and lines, wrapped to the width.
+
+    Lines are never truncated, because any of them may be the one that matters.
+    """
     yield (("", None),)
     yield ((title, None),)
     for line in lines:

@@ -1,4 +1,4 @@
-"""The hosts of a cluster as a list: pure functions."""
+"""Pure functions that format the hosts of a cluster as a table."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostRow:
-    """A host, and whether it coordinates the others."""
+    """A row of `quaestor hosts`: one host, and whether it is the coordinator."""
 
     view: HostView
     is_coordinator: bool | None
@@ -49,14 +49,14 @@ class HostRow:
         return f"{sum(member.state == MemberState.SERVING for member in services)}/{len(services)}"
 
     def describe_reason(self, now: float) -> str:
-        """Return why the host is in its state, and how old its last answer is if it does not answer."""
+        """Return the reason for the host's state, with the age of its last answer if it is unresponsive."""
         is_old = not self.view.is_current and self.view.tree_at is not None
         last = f"members as of {format_duration(now - (self.view.tree_at or now))} ago" if is_old else ""
         return "; ".join(filter(None, (self.view.reason, last)))
 
 
 def build_hosts_listing(status: ClusterStatus) -> OutputListing[HostRow]:
-    """Return the hosts in the order of the configuration."""
+    """Build the table of a cluster's hosts, in the order of the configuration."""
     coordinator = find_coordinator(status)
     rows = [
         HostRow(view=host, is_coordinator=None if coordinator is None else host.name == coordinator)
@@ -73,7 +73,7 @@ def build_hosts_listing(status: ClusterStatus) -> OutputListing[HostRow]:
 
 
 def build_empty_hosts_listing(cluster: str) -> OutputListing[HostRow]:
-    """Return the empty list of a cluster that runs on one machine."""
+    """Build the empty hosts table for a cluster that runs on a single machine."""
     return _build_listing((), cluster=cluster, own="", coordinator=None, differences=(), now=0.0)
 
 

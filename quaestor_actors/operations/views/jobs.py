@@ -1,4 +1,4 @@
-"""Jobs for people and programs: their schedule and their last runs. Pure functions."""
+"""Pure functions that format a job's schedule and last runs as text and JSON."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def list_job_facts(job: JobView, now: float) -> list[tuple[str, str]]:
-    """Return the schedule and the runs of a job, each line with its label; the newest run comes first."""
+    """Return a job's schedule and runs as (label, text) pairs, with the newest run first."""
     schedule = "manual" if job.schedule is None else f"{job.schedule} ({job.time_zone})"
     succeeded = "never" if job.succeeded_at is None else f"{format_duration(now - job.succeeded_at)} ago"
     totals = ", ".join(f"{count} {outcome}" for outcome, count in job.totals)
@@ -28,7 +28,7 @@ def list_job_facts(job: JobView, now: float) -> list[tuple[str, str]]:
 
 
 def build_job_document(job: JobView | None) -> JobDocument | None:
-    """Return a job as plain data; None for a service."""
+    """Return a job's schedule and runs as JSON data, or None if the member is not a job."""
     if job is None:
         return None
     return {

@@ -1,8 +1,8 @@
-"""A listing and its formats: a table that fits the terminal, all columns, TSV, JSON and YAML. Pure functions.
+"""Pure functions that render a listing as a terminal table, a wide table, TSV, JSON or YAML.
 
-A list declares its columns once. A table has four tiers: full, condensed, small and mini; the first one that fits is
-taken. The flexible column is cut with an ellipsis. No line of a table is ever wrapped. Without a width
-nothing is cut, so that a search finds everything.
+A list declares its columns once. A table has four detail levels: full, condensed, small and mini; the first one that
+fits is taken. The flexible column is cut with an ellipsis. No line of a table is ever wrapped. Without a width nothing
+is cut, so that a search finds everything.
 """
 
 from __future__ import annotations
@@ -47,11 +47,14 @@ COLUMN_GAP = 2
 """The number of terminal cells between two columns."""
 
 MIN_FLEXIBLE_WIDTH = 16
-"""The minimum width of a flexible column that needs it. With less space, the next smaller tier is used."""
-PREFERRED_PREFIX_WIDTHS = (48, 32, MIN_FLEXIBLE_WIDTH)
-"""The widths to try for a flexible column whose prefix matters more than most other columns.
+"""The minimum width to which the flexible-width column is truncated.
 
-The first width that allows a tier above the smallest is used. No prefix gets more than its own length.
+With less space, the table drops to the next lower detail level.
+"""
+PREFERRED_PREFIX_WIDTHS = (48, 32, MIN_FLEXIBLE_WIDTH)
+"""The widths to reserve for the important start of the flexible-width column, tried in order.
+
+The first width that allows a detail level above the lowest is used. No prefix gets more than its own length.
 """
 
 
@@ -59,9 +62,9 @@ class OutputFormat(StrEnum):
     """The output formats that `-o` can choose."""
 
     TABLE = "table"
-    """A table for people. On a terminal it fits the width."""
+    """A human-readable table that fits the width of the terminal."""
     WIDE = "wide"
-    """A table for people with all columns, in which nothing is cut."""
+    """A human-readable table with all columns and no truncation."""
     JSON = "json"
     YAML = "yaml"
     TSV = "tsv"
@@ -69,28 +72,31 @@ class OutputFormat(StrEnum):
 
     @property
     def is_for_people(self) -> bool:
-        """Whether remarks are printed beside the list."""
+        """Whether the format is a table for people to read, so that remarks are printed with it."""
         return self in {OutputFormat.TABLE, OutputFormat.WIDE}
 
 
 class TableTier(IntEnum):
-    """A level of detail of a table. Each column names the smallest tier that shows it."""
+    """A level of detail of a table, which decides the columns that it shows.
+
+    Each column names the lowest level that shows it.
+    """
 
     MINI = 0
-    """The tier of columns that are always shown."""
+    """The detail level of columns that are always shown."""
     SMALL = 1
-    """The tier of columns that are shown unless the table is very narrow."""
+    """The detail level of columns that are shown unless the table is very narrow."""
     CONDENSED = 2
     FULL = 3
     WIDE = 4
-    """The tier of columns that appear only in the formats `wide` and `tsv`."""
+    """The detail level of columns that appear only in the formats `wide` and `tsv`."""
 
 
 class Colour(StrEnum):
-    """The colour of a state: the parameter of the terminal's SGR command."""
+    """A terminal colour for displaying states. The value is the ANSI SGR code."""
 
     GREEN = "32"
-    """The colour of a serving state."""
+    """The colour of healthy states, such as serving."""
     YELLOW = "33"
     """The colour of a state that is neither serving nor failed."""
     RED = "31"
@@ -98,30 +104,45 @@ class Colour(StrEnum):
 
 
 TextSpan = tuple[str, Colour | None]
-"""A part of a line, and its colour."""
+"""A piece of text within a line, paired with its colour."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Column(Generic[Row]):
-    """One column of a list."""
+    """The definition of one table column: its title, and how a row's value is displayed."""
 
     title: str
     text: Callable[[Row], str]
-    """The function that returns a row's value for people."""
+    """The function that returns a row's human-readable text for this column."""
     tier: TableTier = TableTier.MINI
     is_flexible: bool = False
-    """Whether the column gets the width that the others leave, and is cut first. At most one is flexible."""
+    """Whether this column takes the remaining width and is truncated first.
+
+    At most one column of a table is flexible.
+    """
     key_prefix: Callable[[Row], str] | None = None
-    """For a flexible column: the function that returns the prefix for which other columns give way."""
+    """The function that returns the start of a cell's text that should stay visible in a narrow table.
+
+    Other columns are dropped to make space for it. It applies only to the flexible column.
+    """
     exact_text: Callable[[Row], str] | None = None
-    """The function that returns a row's value in the format `tsv`; None: the same as for people."""
+    """The function that returns a row's value in TSV output, or None to use the human-readable text."""
     terminal_text: Callable[[Row], str] | None = None
-    """The function that returns a row's value in a terminal, where no program reads it; None: as elsewhere."""
+    """The function that returns a row's text when the output is a terminal, or None to use `text`.
+
+    No program reads that output.
+    """
     colour: Callable[[Row], Colour | None] | None = None
     is_informative: Callable[[Row], bool] | None = None
-    """A predicate on rows. The format `table` omits the column if no row satisfies it; None: never."""
+    """The function that says whether a row has something worth showing in this column.
+
+    The format `table` omits the column if no row has. With None, the column is never omitted for this reason.
+    """
     is_last_in_tsv: bool = False
-    """Whether TSV puts the column last, as it is newer than columns whose positions programs rely on."""
+    """Whether this column comes last in TSV output.
+
+    It is for columns that are newer than those whose positions programs rely on.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -131,22 +152,28 @@ class OutputListing(Generic[Row]):
     columns: Sequence[Column[Row]]
     rows: Sequence[Row]
     document: Mapping[str, object] | Callable[[], Mapping[str, object]]
-    """The content for JSON and YAML, of a type in `views.documents`, or a function that builds it on demand."""
+    """The data for JSON and YAML output, or a function that builds the data on demand.
+
+    Its type is one of those in `views.documents`.
+    """
     header_lines: tuple[str, ...] = ()
-    """The lines above the table, in the formats for people."""
+    """The lines printed above the table in the human-readable formats."""
     custom_lines: tuple[tuple[TextSpan, ...], ...] | None = None
-    """The lines that replace the table in the format `table`; None: the table is shown."""
+    """The lines to print instead of the table in the format `table`, or None to print the table."""
     remarks: tuple[str, ...] = ()
-    """The remarks that are printed on standard error, in the formats for people."""
+    """The remarks printed to standard error in the human-readable formats."""
 
 
 def build_host_field(host: str) -> HostField:
-    """Return the field that names the host of an entry; no field if the name is empty, as on a single host."""
+    """Return the JSON field `cluster_host` for a host name, or no field if the name is empty.
+
+    The name is empty in a cluster with a single host.
+    """
     return {"cluster_host": host} if host else {}
 
 
 def resolve_document(listing: OutputListing[Row]) -> Mapping[str, object]:
-    """Return everything in a list as plain data."""
+    """Return a listing's data for JSON or YAML output, building it first if it is lazy."""
     return listing.document() if callable(listing.document) else listing.document
 
 
@@ -163,7 +190,10 @@ _INACTIVE_STATES = frozenset({MemberState.STOPPED, DisplayState.DONE, JobDisplay
 
 
 def choose_state_colour(state: str) -> Colour | None:
-    """Return green for serving, red for failed, no colour for ended on purpose, and yellow for everything else."""
+    """Return the display colour of a state.
+
+    Serving is green, failed is red, ended on purpose has no colour, and everything else is yellow.
+    """
     if state in _SERVING_STATES:
         return Colour.GREEN
     if state in _FAILED_STATES:
@@ -183,7 +213,10 @@ def build_state_column(state: Callable[[Row], str], *, text: Callable[[Row], str
 
 
 def build_since_column(since: Callable[[Row], float | None], now: float, *, tier: TableTier) -> Column[Row]:
-    """Return the column of how long a state has lasted; for machines it has the time at which the state began."""
+    """Return the SINCE column, which shows how long a state has lasted.
+
+    In TSV output it holds the time at which the state began.
+    """
     return Column(
         title="SINCE",
         text=lambda row: NO_VALUE if (at := since(row)) is None else format_duration(now - at),
@@ -200,7 +233,7 @@ def render_listing(
     has_colours: bool = False,
     is_compact: bool = False,
 ) -> str:
-    """Return a list as text, without a newline at the end.
+    """Render a listing in the given output format, without a trailing newline.
 
     Args:
         listing: the list.
@@ -263,7 +296,10 @@ def render_line(pieces: Sequence[TextSpan], *, width: int | None, has_colours: b
 def render_table(
     columns: Sequence[Column[Row]], rows: Sequence[Row], *, width: int | None, has_colours: bool
 ) -> list[str]:
-    """Return the header and a line for each row, none of them longer than the width; nothing without rows."""
+    """Render a table's header and rows as lines that fit the width.
+
+    The result is empty if there are no rows.
+    """
     informative_columns = [
         column for column in columns if column.is_informative is None or any(map(column.is_informative, rows))
     ]
@@ -284,7 +320,7 @@ def render_table(
 
 
 def _measure_key_prefix(columns: Sequence[Column[Row]], rows: Sequence[Row]) -> int:
-    """Return the width of the longest key prefix; 0 if no column has one."""
+    """Return the width of the longest `key_prefix` of any cell, or 0 if no column defines one."""
     texts = (
         escape_unprintable(column.key_prefix(row))
         for column in columns
@@ -297,7 +333,7 @@ def _measure_key_prefix(columns: Sequence[Column[Row]], rows: Sequence[Row]) -> 
 def _select_column_indexes(
     columns: Sequence[Column[Row]], natural: Sequence[int], prefix_width: int, width: int | None
 ) -> list[int]:
-    """Return the indexes of the columns to show: those of the largest tier that leaves enough space."""
+    """Return the indexes of the columns to show, at the highest detail level that fits the width."""
     for preferred_width in PREFERRED_PREFIX_WIDTHS:
         least = max(MIN_FLEXIBLE_WIDTH, min(preferred_width, prefix_width))
         for tier in (TableTier.FULL, TableTier.CONDENSED, TableTier.SMALL):
@@ -308,13 +344,19 @@ def _select_column_indexes(
 
 
 def render_wide_table(columns: Sequence[Column[Row]], rows: Sequence[Row], *, has_colours: bool) -> list[str]:
-    """Return the header and a line for each row, with all columns and nothing cut; nothing without rows."""
+    """Render a table with all columns and without truncation.
+
+    The result is empty if there are no rows.
+    """
     cells = _build_cells(columns, rows, in_terminal=False)
     return _render_rows(columns, rows, cells, _compute_natural_widths(cells), has_colours=has_colours)
 
 
 def render_tsv(columns: Sequence[Column[Row]], rows: Sequence[Row]) -> list[str]:
-    r"""Return the header and a line for each row, all columns, tab-separated; `\` escapes unprintable characters."""
+    r"""Render the header and the rows as tab-separated lines with all columns.
+
+    A backslash escapes unprintable characters.
+    """
     columns = sorted(columns, key=lambda column: column.is_last_in_tsv)
     lines = ["\t".join(column.title for column in columns)]
     for row in rows:
@@ -328,7 +370,7 @@ def _apply_colour(text: str, colour: Colour | None) -> str:
 
 
 def _build_cells(columns: Sequence[Column[Row]], rows: Sequence[Row], *, in_terminal: bool) -> list[tuple[str, ...]]:
-    """Return the header and all rows as text."""
+    """Return the text of every cell of a table, starting with the header row."""
     header = tuple(column.title for column in columns)
     texts = [column.terminal_text if in_terminal and column.terminal_text else column.text for column in columns]
     return [header, *(tuple(escape_unprintable(text(row)) for text in texts) for row in rows)]

@@ -1,4 +1,4 @@
-"""What happens next to a member if the operator does nothing, and when: pure functions."""
+"""Pure functions that describe what will happen next to a member if the operator does nothing."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ RECENT_FAILURE_S = 3600.0
 
 
 def describe_state_reason(member_view: MemberView, agent: AgentView | None) -> str:
-    """Return the reason for a member's state, for people; for a waiting member, what it waits for."""
+    """Return the reason for a member's state as display text.
+
+    For a waiting member, the text names what it waits for.
+    """
     if member_view.state == MemberState.PENDING and agent is not None and agent.waits_for:
         return f"waits for {', '.join(agent.waits_for)}"
     return member_view.ejection or member_view.reason
@@ -74,7 +77,7 @@ def describe_next_step(  # noqa: C901, PLR0911 - a table
 
 
 def list_advice(member_view: MemberView, agent: AgentView, now: float, *, host: str = "") -> list[str]:
-    """Return advice on a member that is failing or has failed recently; empty if it is healthy."""
+    """Return advice for a member that is failing or has failed recently, or an empty list if it is healthy."""
     if member_view.state == MemberState.PENDING and agent.waits_for:
         others = dict.fromkeys(each.partition(" ")[0] for each in agent.waits_for)
         return [

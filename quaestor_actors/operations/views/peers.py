@@ -1,4 +1,4 @@
-"""Turns the peers daemon's answer into lists of groups, their members and leaders. Pure functions."""
+"""Pure functions that turn the peers daemon's status into tables of groups, members and leaders."""
 
 from __future__ import annotations
 
@@ -39,15 +39,21 @@ MAX_GROUP_LINES = 5
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PeerView:
-    """A member of a group."""
+    """A snapshot of one member of a peer group, for display."""
 
     identifier: str
     role: str
-    """The value of a `PeerRole`. A later daemon may name others."""
+    """The member's role as the value of a `PeerRole`. A newer peers daemon may report other roles."""
     since: float | None
-    """The start of the role, in epoch seconds: of its term for a leader, else the time when it joined."""
+    """The time when the member got its role, in epoch seconds.
+
+    For a leader that is the start of its term, and for other members the time when they joined.
+    """
     joined_at: float | None
-    """The time when the member joined; None if it takes part through etcd alone, unknown to any daemon."""
+    """The time when the member joined its group, or None if no peers daemon knows the member.
+
+    Such a member takes part in the election directly through etcd.
+    """
     machine: str = ""
     pid: int | None = None
     host: str = ""
@@ -55,20 +61,23 @@ class PeerView:
     metadata: JsonObject
     standby: bool = False
     is_local: bool = False
-    """Whether the member joined through the peers daemon that answers."""
+    """Whether the member joined through this machine's peers daemon."""
     boot_id: str = ""
     """The boot ID of the member's machine; empty if it is unknown."""
 
     @property
     def name(self) -> str:
-        """The identifier with the machine, which default identifiers already have: `Worker/2@a1`, `a1-4121`."""
+        """The member's identifier qualified with its machine, such as `Worker/2@a1` or `a1-4121`.
+
+        Default identifiers already contain the machine.
+        """
         has_machine = self.identifier.endswith(f"@{self.machine}") or self.identifier == f"{self.machine}-{self.pid}"
         return self.identifier if not self.machine or has_machine else f"{self.identifier}@{self.machine}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupView:
-    """A group at one moment."""
+    """A snapshot of a peer group with its members and leader, for display."""
 
     group: str
     store: StoreView
@@ -80,11 +89,14 @@ class GroupView:
     leader_changes: int
     """The number of leader changes that the peers daemon has seen."""
     peers: tuple[PeerView, ...]
-    """The members, sorted by identifier and followed by the leader if that is no member."""
+    """The group's members, sorted by identifier.
+
+    A leader that is not a member is appended at the end.
+    """
 
 
 def parse_groups(reply: DaemonSnapshot) -> tuple[GroupView, ...]:
-    """Return the groups in an answer of the peers daemon, by name.
+    """Parse the groups in the peers daemon's status reply, sorted by name.
 
     The daemon shows a group several times if its members here have chosen different times for their leases, or name the
     endpoints of one etcd differently. These views differ in which of the members are here.
@@ -165,7 +177,7 @@ _ROLE_COLOURS: dict[str, Colour] = {PeerRole.LEADS: Colour.GREEN, PeerRole.UNKNO
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PeerRow:
-    """A member in the table."""
+    """One row of `quaestor peers`: a member and its group."""
 
     group: GroupView
     peer: PeerView
@@ -174,7 +186,7 @@ class PeerRow:
 def build_peers_listing(
     groups: Sequence[GroupView], stores: Sequence[StoreView], *, now: float, remarks: Sequence[str] = ()
 ) -> OutputListing[PeerRow]:
-    """Return all members of groups, the leader of each group first.
+    """Build the table of all group members, with each group's leader first.
 
     Args:
         groups: the groups.
@@ -255,7 +267,7 @@ def format_peer_address(peer: PeerView) -> str:
 
 
 def format_metadata(metadata: JsonObject) -> str:
-    """Return metadata for people: `http=10.0.0.7:8080 zone={"a":1}`."""
+    """Format a member's metadata as `key=value` pairs: `http=10.0.0.7:8080 zone={"a":1}`."""
     texts = {
         key: value if isinstance(value, str) else json.dumps(value, separators=(",", ":"))
         for key, value in metadata.items()
@@ -267,7 +279,10 @@ def format_metadata(metadata: JsonObject) -> str:
 
 
 def format_group_lines(groups: Sequence[GroupView], stores: Sequence[StoreView], now: float) -> tuple[str, ...]:
-    """Return a line for each group; of many groups, those without a leader come first, and the rest is counted."""
+    """Return one summary line per peer group for `quaestor status`.
+
+    Groups without a leader come first. Groups beyond `MAX_GROUP_LINES` are only counted.
+    """
     ordered = sorted(groups, key=lambda one: one.leader is not None or not has_elections(one))
     visible_groups, left = ordered[:MAX_GROUP_LINES], len(ordered) - MAX_GROUP_LINES
     lines = [
@@ -278,7 +293,7 @@ def format_group_lines(groups: Sequence[GroupView], stores: Sequence[StoreView],
 
 
 def summarise_group(group: GroupView, now: float) -> str:
-    """Return the state of a group: `server_a@a1 leads since 3m12s, 3 members, 1 standby`."""
+    """Summarise a group in one line: `server_a@a1 leads since 3m12s, 3 members, 1 standby`."""
     members = [peer for peer in group.peers if peer.joined_at is not None]
     standby = sum(peer.role == PeerRole.STANDBY for peer in members)
     parts = [f"{len(members)} member{'' if len(members) == 1 else 's'}", *([f"{standby} standby"] if standby else [])]
@@ -298,7 +313,7 @@ def _describe_leader(group: GroupView, now: float) -> str:
 
 
 def build_group_document(group: GroupView, now: float) -> GroupDocument:
-    """Return a group as plain data."""
+    """Return a peer group as JSON data."""
     leader = group.leader
     return {
         "group": group.group,
@@ -315,7 +330,7 @@ def build_group_document(group: GroupView, now: float) -> GroupDocument:
 
 
 def build_peer_document(peer: PeerView, now: float) -> GroupMemberDocument:
-    """Return a member as plain data."""
+    """Return a member of a peer group as JSON data."""
     return {
         "member": peer.identifier,
         "role": peer.role,

@@ -1,4 +1,6 @@
-"""The types of the JSON documents about groups that commands print. Within a schema version, fields are only added.
+"""The types of the JSON documents that commands print about peer groups.
+
+Within a schema version, fields are only added.
 
 Only type checkers need this module: import it under `TYPE_CHECKING`.
 """
@@ -11,7 +13,7 @@ from quaestor_actors.util.json_types import JsonObject
 
 
 class GroupMemberDocument(TypedDict):
-    """A member of a group."""
+    """The JSON form of one member of a peer group."""
 
     member: str
     role: str
@@ -28,7 +30,7 @@ class GroupMemberDocument(TypedDict):
 
 
 class GroupDocument(TypedDict):
-    """A group with its members."""
+    """The JSON form of a peer group with its members."""
 
     group: str
     leader: str | None
@@ -43,7 +45,7 @@ class GroupDocument(TypedDict):
 
 
 class GroupEtcdHostDocument(TypedDict):
-    """One of the hosts that keep an etcd together."""
+    """The JSON form of one of the hosts that jointly run the etcd of peer groups."""
 
     host: str
     is_here: bool
@@ -52,14 +54,14 @@ class GroupEtcdHostDocument(TypedDict):
 
 
 class WaitingMemberDocument(TypedDict):
-    """A local member that has not joined yet."""
+    """The JSON form of a local member that is still waiting to join its group."""
 
     member: str
     pid: int
 
 
 class GroupEtcdDocument(TypedDict):
-    """An etcd of groups."""
+    """The JSON form of the etcd that stores peer groups."""
 
     etcd: str
     trouble: str | None
@@ -79,7 +81,10 @@ class PeersDocument(TypedDict):
 
 
 class GroupExplanationDocument(TypedDict):
-    """The output of `quaestor explain` for a group. The fields about a member of a cluster are empty."""
+    """The JSON output of `quaestor explain` for a peer group.
+
+    The fields that describe a member of a cluster are empty.
+    """
 
     schemaVersion: int
     cluster: str

@@ -1,4 +1,4 @@
-"""The etcds of groups and the hosts that run them, from the peers daemon's answer. Pure functions."""
+"""Pure functions that parse and describe the etcd clusters of peer groups and their hosts."""
 
 from __future__ import annotations
 
@@ -32,45 +32,60 @@ class EtcdHostView:
     state: str | None
     """The host's `EtcdHostState`; None if it is not known yet."""
     since: float | None
-    """The time when the state began, in epoch seconds; None if that was before the daemon's first poll."""
+    """The time when the host's state began, or None if that was before the peers daemon's first poll.
+
+    It is in seconds since the epoch.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoreView:
-    """The etcd of groups, as the peers daemon sees it."""
+    """The state of the etcd that stores peer groups, as the peers daemon reports it."""
 
     name: str
-    """The address of the etcd, for people."""
+    """The address of the etcd, as shown to the user."""
     lease_s: float
     lease_left_s: float | None
-    """The seconds that are left of the lease; None if the daemon has no lease at the moment."""
+    """The seconds until the peers daemon's etcd lease expires, or None if it has no lease now."""
     last_error: str
     """The reason why the etcd does not answer; empty if it answers."""
     hosts: tuple[EtcdHostView, ...] = ()
-    """The hosts that jointly run the etcd, this host first; empty for any other etcd."""
+    """The hosts that jointly run the etcd, with this host first.
+
+    It is empty for an etcd that the hosts do not run jointly.
+    """
     waiting_members: tuple[tuple[str, int], ...] = ()
-    """The local members that have not joined yet, as `GROUP/MEMBER`, each with its pid."""
+    """The name (`GROUP/MEMBER`) and pid of each local member that has not joined its group yet."""
     space: DatabaseSpace | None = None
-    """The space used by its database on this host; None if unknown, or if the daemon does not keep it."""
+    """The space that the etcd's database uses on this host.
+
+    It is None if it is unknown, or if the peers daemon does not manage this etcd.
+    """
 
     @property
     def is_current(self) -> bool:
-        """Whether the leaders are known. If etcd does not answer, they are until this host's lease expires."""
+        """Whether the reported group leaders are still valid.
+
+        If etcd does not answer, they stay valid until this host's lease expires.
+        """
         return not self.last_error or bool(self.lease_left_s)
 
     @property
     def lost_hosts(self) -> tuple[EtcdHostView, ...]:
-        """The hosts that do not answer."""
+        """The etcd hosts that do not answer."""
         return tuple(each for each in self.hosts if each.state == EtcdHostState.LOST)
 
 
 def parse_stores(reply: DaemonSnapshot) -> tuple[StoreView, ...]:
-    """Return the etcds in an answer of the peers daemon."""
+    """Parse the state of each etcd in the peers daemon's status reply."""
     return tuple(map(parse_store, reply["stores"]))
 
 
 def parse_store(document: StoreSnapshot) -> StoreView:
-    """Return an etcd from the answer of the peers daemon, which may be of an earlier version."""
+    """Parse the state of one etcd from the peers daemon's status reply.
+
+    The daemon may be of an earlier version.
+    """
     return StoreView(
         name=document["etcd"],
         lease_s=document["lease_s"],
@@ -88,7 +103,7 @@ def parse_store(document: StoreSnapshot) -> StoreView:
 
 
 def format_store_problems(stores: Iterable[StoreView], now: float) -> tuple[str, ...]:
-    """Return a line for each thing that is wrong with an etcd, or with the hosts that keep it."""
+    """Return one line for each problem of an etcd or of the hosts that run it."""
     lines = []
     for store in stores:
         if store.last_error:
@@ -114,7 +129,7 @@ def describe_store_error(store: StoreView) -> str:
 
 
 def _describe_lost_hosts(store: StoreView, now: float) -> str:
-    """Describe which hosts are lost while the others keep running."""
+    """Describe which etcd hosts do not answer, and how many more the quorum can lose."""
     lost, hosts = store.lost_hosts, len(store.hosts)
     missing = f"host {describe_etcd_host(lost[0], now)}"
     if len(lost) > 1:
@@ -126,7 +141,7 @@ def _describe_lost_hosts(store: StoreView, now: float) -> str:
 
 
 def describe_etcd_host(host: EtcdHostView, now: float) -> str:
-    """Return the state of a host: `10.0.0.8:7170 has not answered for 3m12s`."""
+    """Describe the state of an etcd host: `10.0.0.8:7170 has not answered for 3m12s`."""
     if host.is_local:
         return f"{host.address} is this host"
     match host.state:
@@ -144,7 +159,7 @@ def describe_etcd_host(host: EtcdHostView, now: float) -> str:
 
 
 def build_store_document(store: StoreView) -> GroupEtcdDocument:
-    """Return an etcd as plain data."""
+    """Return the state of the groups' etcd as JSON data."""
     return {
         "etcd": store.name,
         "trouble": store.last_error or None,

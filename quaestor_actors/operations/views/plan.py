@@ -1,4 +1,4 @@
-"""The plan of a new configuration as a list: pure functions."""
+"""Pure functions that format the plan for a new configuration as a table."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ _ACTION_BY_STATE: dict[str, str] = {
 
 
 def list_unfinished_actions(tree: TreeView) -> tuple[PlanAction, ...]:
-    """Return the actions that a cluster has not finished yet, or not begun, for the configuration in force."""
+    """Return the starts, stops and replacements that the configuration in force still needs."""
     to_replace = {name for agent in tree.agents for name in agent.to_replace}
     return tuple(
         PlanAction(subject=one.member, verb=PlanVerb.REPLACE.value, detail=_describe_progress(one))
@@ -73,7 +73,7 @@ def build_plan_listing(
     width: int | None = None,
     host: str = "",
 ) -> OutputListing[PlanAction]:
-    """Return the listing of a plan that can be carried out.
+    """Build the listing of the actions in a valid configuration plan.
 
     Args:
         plan: the changes.
@@ -107,7 +107,10 @@ def build_plan_listing(
 def build_host_plans_listing(
     plans: Mapping[str, ChangePlan], *, cluster: str, width: int | None = None
 ) -> OutputListing[PlanAction]:
-    """Return the plans of several hosts as one list; the arguments are those of `build_plan_listing`."""
+    """Build one listing from the configuration plans of several hosts.
+
+    The arguments are those of `build_plan_listing`.
+    """
     each = [
         build_plan_listing(plan, cluster=cluster, file=host, width=width, host=host) for host, plan in plans.items()
     ]
@@ -123,12 +126,15 @@ def build_host_plans_listing(
 
 
 def list_steps(plan: ChangePlan, host: str = "") -> list[str]:
-    """Return a line for each step of a plan, in their order."""
+    """Return one numbered line for each step of a plan."""
     return [f"step {number}{f' on {host}' if host else ''}: {text}" for number, text in enumerate(plan.steps, 1)]
 
 
 def add_host_to_subjects(actions: Iterable[PlanAction], host: str) -> tuple[PlanAction, ...]:
-    """Return actions whose subjects have their host, as in `Worker/1@a2`; without a host they stay as they are."""
+    """Return the actions with the host appended to each subject, as in `Worker/1@a2`.
+
+    If the host name is empty, the subjects are unchanged.
+    """
     return tuple(replace(action, subject=qualify_with_host(action.subject, host)) for action in actions)
 
 
@@ -139,7 +145,7 @@ def _wrap_action(text: str, width: int | None) -> list[str]:
 
 
 def describe_empty_plan(file: str, unfinished_actions: tuple[PlanAction, ...]) -> str:
-    """Return the remark on a configuration that is in force: whether the cluster has finished all actions for it."""
+    """Return the remark for a plan without actions, which says whether earlier actions are still running."""
     if unfinished_actions:
         return f"{file}: the cluster has it, and is still carrying it out"
     return f"{file}: nothing would change"
@@ -163,7 +169,7 @@ def _build_document(
 
 
 def build_action_documents(plans: Mapping[str, ChangePlan]) -> list[ActionDocument]:
-    """Return the actions of the hosts' plans as plain data."""
+    """Return the actions of the hosts' plans as JSON data."""
     return [
         {
             **_build_action_fields(action),

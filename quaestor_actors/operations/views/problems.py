@@ -1,4 +1,4 @@
-"""Why members fail, since when, and what to do about it: pure functions.
+"""Pure functions that describe why members fail, since when, and what to do about it.
 
 Members of one agent that fail for the same reason are one problem, however many they are.
 """
@@ -22,14 +22,14 @@ from quaestor_actors.operations.views.folding import extract_cause
 from quaestor_actors.operations.views.text import escape_unprintable, format_clock_time
 
 MAX_PROBLEMS = 3
-"""The maximum number of problems that a screen explains; the others are only counted."""
+"""The maximum number of problems that are explained in full. Further problems are only counted."""
 
 _LABEL_WIDTH = 10
 _GIVEN_UP_STATES = frozenset({MemberState.FAILED, MemberState.STOPPED})
 _UP_STATES = frozenset({MemberState.SERVING})
 _JOB_KIND = "job"
 _NUMBERS = re.compile(r"\d+")
-"""The pattern of numbers such as ports and pids, which differ among members that fail for one reason."""
+"""The pattern for numbers such as ports and pids, which are ignored when failure reasons are compared."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -42,34 +42,39 @@ class MemberProblem:
     host: str = ""
     """The name of the host; empty if the cluster has a single host."""
     symptom: str
-    """The members' condition and its start time, such as `failed 7 times since 03:15:02`."""
+    """The text that says what is wrong and since when, such as `failed 7 times since 03:15:02`."""
     reason: str
     is_given_up: bool = False
     """Whether the members are given up, so that only an operator starts them again."""
     has_recovered: bool = False
-    """Whether the members are serving again, so far."""
+    """Whether the members are currently serving again after their failures."""
     is_job: bool = False
 
     @property
     def names(self) -> str:
-        """The names of the first members, and the number of the others."""
+        """A text that names the first affected members and counts the others."""
         return format_member_list(self.members)
 
     @property
     def selectors(self) -> tuple[str, ...]:
-        """The selectors for a command to these members: their names, or their agent if they are many."""
+        """The selectors that address the affected members in a command.
+
+        They are the members' names, or their agent's name if there are many members.
+        """
         return self.members if len(self.members) <= MAX_NAMED_MEMBERS else (qualify_with_host(self.agent, self.host),)
 
     @property
     def remedy(self) -> str:
-        """The advice for the operator."""
+        """The advice that tells the operator how to fix the problem."""
         return suggest_remedy(self.reason, self.agent)
 
 
 def find_member_problems(
     members: Iterable[MemberView], agents: Iterable[AgentView], *, host: str = ""
 ) -> list[MemberProblem]:
-    """Return the problems of a host's members: those with the most members first, recovered ones last.
+    """Group the failing members of a host into problems by agent and cause.
+
+    Problems with the most members come first, and recovered ones last.
 
     Args:
         members: those that are shown.
@@ -111,12 +116,12 @@ def find_member_problems(
 
 
 def sort_problems(problems: Iterable[MemberProblem]) -> list[MemberProblem]:
-    """Return the problems in the order in which an operator should see them."""
+    """Sort problems so that those with the most members come first, and recovered ones last."""
     return sorted(problems, key=lambda problem: (problem.has_recovered, -len(problem.members)))
 
 
 def format_problem_lines(problems: Sequence[MemberProblem], width: int | None) -> tuple[str, ...]:
-    """Format problems as lines below a list, each with its remedy and the command that shows more.
+    """Format problems as lines of text, each with its remedy and the command that shows details.
 
     Args:
         problems: all of them.
@@ -160,13 +165,16 @@ def wrap_text(text: str, width: int | None, *, first: str = "") -> list[str]:
 
 
 def find_missing_prerequisite(one: MemberView, agent: AgentView) -> str:
-    """Return the missing prerequisite of a member's start, such as a directory; empty if there is none."""
+    """Return the missing prerequisite that keeps a member from starting, such as a directory.
+
+    Return an empty string if there is none.
+    """
     is_blocked = one.state == MemberState.PENDING and not agent.waits_for and extract_cause(one.reason) == agent.reason
     return agent.reason if is_blocked else ""
 
 
 def _diagnose_member(one: MemberView, agent: AgentView) -> tuple[str, str] | None:  # noqa: C901, PLR0911 - a table
-    """Return a member's symptom and its cause; None if it is healthy, or has ended on purpose."""
+    """Return a failing member's symptom and cause, or None if it is healthy or has ended on purpose."""
     why = extract_cause(one.last_failure or one.reason)
     match one.state:
         case DisplayState.UNKNOWN:

@@ -1,4 +1,4 @@
-"""The entries of the registry, their owners, and the changes between two polls, as lists and text.
+"""Formats registry entries, their owners and the changes between two polls as tables and text.
 
 Pure functions.
 """
@@ -30,15 +30,15 @@ if TYPE_CHECKING:
     )
 
 UNKNOWN_OWNER = "unknown"
-"""The owner of an entry without a lease, or under a lease without a record."""
+"""The owner name for a registry entry that has no lease, or whose lease has no owner record."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RemainingLease:
-    """The lease of an entry, and the time that is left of it."""
+    """The etcd lease of a registry entry, with its remaining time."""
 
     lease: int | None
-    """The ID of the lease; None if the answer did not name it."""
+    """The ID of the lease, or None if the queried server did not report it."""
     left_s: float
     ttl_s: float | None
     """The seconds for which the lease was granted, if known."""
@@ -51,12 +51,12 @@ class HealthState(StrEnum):
     NOT_SERVING = "not_serving"
     NO_ANSWER = "no_answer"
     UNKNOWN = "unknown"
-    """The server answers, but does not report its health."""
+    """The state of a service whose server answers but does not report its health."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocationHealth:
-    """The answer of a server about one of its services."""
+    """The result of a health check of one service at one location."""
 
     state: HealthState
     reason: str = ""
@@ -65,19 +65,22 @@ class LocationHealth:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegistryEntry:
-    """One registered location."""
+    """One registered service location, with its owner and lease."""
 
     location: Location
     owner: str
-    """The cluster that registered the location, without its pid, which may change on its own."""
+    """The name of the cluster that registered the location.
+
+    It omits the pid, which may change while the owner stays the same.
+    """
     record: LeaseOwner | None = None
-    """The owner's full record; None if only `owner` is known."""
+    """The owner's full record, or None if only the owner's name is known."""
     lease: RemainingLease | None = None
     """The entry's lease; None if it has none, or if the lease was not queried."""
 
     @property
     def key(self) -> str:
-        """The key of the entry in a store."""
+        """The key under which the location is stored in etcd."""
         return location_key.build_location_key(self.location)
 
 
@@ -86,13 +89,16 @@ class RegistryContents:
     """A snapshot of all entries of the registry."""
 
     source: str
-    """The server that answered: `etcd at HOST:PORT`, or `cluster NAME`."""
+    """The description of the server that was queried: `etcd at HOST:PORT` or `cluster NAME`."""
     entries: tuple[RegistryEntry, ...]
     """The entries, sorted by service, host and port."""
     foreign_keys: tuple[str, ...] = ()
-    """The keys under the locations' prefix that are not the key of a location."""
+    """The etcd keys under the locations' prefix that cannot be parsed as a location."""
     has_leases: bool
-    """Whether the source knows the leases. If not, an entry without a lease may have one."""
+    """Whether the queried server reports leases.
+
+    If it does not, an entry that shows no lease may still have one.
+    """
 
 
 class ChangeKind(StrEnum):
@@ -101,16 +107,16 @@ class ChangeKind(StrEnum):
     ADDED = "added"
     REMOVED = "removed"
     CHANGED = "changed"
-    """The entry has a new owner."""
+    """The kind of change in which an entry gets a new owner."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EntryChange:
-    """An entry that has changed."""
+    """The addition, removal or change of one registry entry."""
 
     kind: ChangeKind
     entry: RegistryEntry
-    """The new entry, or the removed one."""
+    """The entry after the change, or the entry that was removed."""
 
 
 def sort_entries(entries: Iterable[RegistryEntry]) -> tuple[RegistryEntry, ...]:
@@ -124,7 +130,7 @@ def _build_sort_key(entry: RegistryEntry) -> tuple[str, str, int, str, bool]:
 
 
 def find_lease_owner(lease: int, owners: Mapping[int, LeaseOwner]) -> tuple[str, LeaseOwner | None]:
-    """Return the owner of a lease in words, and its record if there is one."""
+    """Return the display name of a lease's owner, and the owner's record if there is one."""
     record = owners.get(lease) if lease != NO_LEASE else None
     return (UNKNOWN_OWNER if record is None else f"{record.cluster} on {record.host}"), record
 
@@ -132,7 +138,7 @@ def find_lease_owner(lease: int, owners: Mapping[int, LeaseOwner]) -> tuple[str,
 def parse_stored_entry(
     key_value: KeyValue, owners: Mapping[int, LeaseOwner], lease: RemainingLease | None = None
 ) -> RegistryEntry | None:
-    """Return the entry of a key in the store; None if the key is not that of a location.
+    """Parse an etcd key into a registry entry, or return None if the key is not a location.
 
     Args:
         key_value: the key.
@@ -147,7 +153,7 @@ def parse_stored_entry(
 
 
 def convert_registration_view(view: RegistrationView) -> RegistryEntry:
-    """Return the entry of a location in the answer of a running cluster."""
+    """Convert a registration that a running cluster reports into a registry entry."""
     location = Location(
         scope=view.scope, service_name=view.service, host_name=view.host, port=view.port, use_tls=view.use_tls
     )
@@ -157,7 +163,7 @@ def convert_registration_view(view: RegistrationView) -> RegistryEntry:
 
 
 def diff_entries(before: Mapping[str, RegistryEntry], after: Mapping[str, RegistryEntry]) -> list[EntryChange]:
-    """Return the changes between two snapshots of the registry: removed entries first, then the others."""
+    """Return the changes between two snapshots of the registry, with the removals first."""
     gone = sort_entries(entry for key, entry in before.items() if key not in after)
     there = sort_entries(after.values())
     removed = [EntryChange(kind=ChangeKind.REMOVED, entry=entry) for entry in gone]
@@ -166,7 +172,7 @@ def diff_entries(before: Mapping[str, RegistryEntry], after: Mapping[str, Regist
 
 
 def diff_entry(before: RegistryEntry | None, after: RegistryEntry) -> EntryChange | None:
-    """Return the change from an entry, or none, to a later one; None if people would see no difference."""
+    """Return how an entry was added or changed its owner, or None if there is no visible change."""
     if before is None:
         return EntryChange(kind=ChangeKind.ADDED, entry=after)
     if before.owner != after.owner:
@@ -183,7 +189,7 @@ class RegistryRow:
 
     entry: RegistryEntry
     has_known_lease: bool
-    """Whether the source reports leases, so that an entry that shows none really has none."""
+    """Whether the queried server reports leases, so that an entry without a lease really has none."""
     health: LocationHealth | None
     """The health of the service; None if it was not checked."""
 
@@ -191,7 +197,7 @@ class RegistryRow:
 def build_registry_listing(
     contents: RegistryContents, healths: Mapping[Location, LocationHealth], *, extra_remarks: tuple[str, ...] = ()
 ) -> OutputListing[RegistryRow]:
-    """Return the entries as a list.
+    """Build the table of registry entries with their health.
 
     Args:
         contents: the entries.
@@ -258,7 +264,7 @@ _COLUMNS: tuple[Column[RegistryRow], ...] = (
 
 
 def describe_foreign_keys(foreign_keys: tuple[str, ...]) -> str:
-    """Return how many keys are no locations, and one of them as an example."""
+    """Describe how many registry keys are not valid locations, with one as an example."""
     number = "1 key is no location" if len(foreign_keys) == 1 else f"{len(foreign_keys)} keys are no locations"
     return f"{number}, e.g. {escape_unprintable(foreign_keys[0])}"
 
@@ -323,13 +329,13 @@ _SIGNS = {ChangeKind.ADDED: "+", ChangeKind.REMOVED: "-", ChangeKind.CHANGED: "~
 
 
 def format_change(change: EntryChange, at: datetime) -> str:
-    """Return a change as one line."""
+    """Format a registry change as one line of text."""
     sign, owner = _SIGNS[change.kind], escape_unprintable(change.entry.owner)
     return f"{at:%H:%M:%S} {sign} {format_location(change.entry.location)} by {owner}"
 
 
 def format_change_as_json(change: EntryChange, at: datetime) -> str:
-    """Return a change as one line of JSON."""
+    """Format a registry change as one line of JSON."""
     document: RegistryChangeDocument = {
         "schemaVersion": SCHEMA_VERSION,
         "time": at.isoformat(timespec="milliseconds"),
@@ -340,7 +346,7 @@ def format_change_as_json(change: EntryChange, at: datetime) -> str:
 
 
 def format_location(location: Location) -> str:
-    """Return a location for people: `Worker at 10.0.0.7:5161 (TLS, scope blue)`."""
+    """Format a location for display: `Worker at 10.0.0.7:5161 (TLS, scope blue)`."""
     details = [*(["TLS"] * location.use_tls), *([f"scope {location.scope}"] * bool(location.scope))]
     text = f"{location.service_name} at {location.address}" + (f" ({', '.join(details)})" if details else "")
     return escape_unprintable(text)

@@ -1,4 +1,4 @@
-"""Renders a new user's first configuration: the needed keys, and comments on what most services add."""
+"""Renders a new user's first configuration file, with comments that suggest common optional keys."""
 
 from __future__ import annotations
 
@@ -18,21 +18,24 @@ _YAML_KEYWORDS = frozenset({"true", "false", "yes", "no", "on", "off", "null", "
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StarterConfig:
-    """A configuration of one program, and of a balancer if it has gRPC services."""
+    """The settings for a new user's first configuration file, which runs one program.
+
+    The file also sets up a balancer if the program has gRPC services.
+    """
 
     cluster: str
     agent: str
     program: str
     arguments: tuple[str, ...] = ()
     variables: tuple[tuple[str, str], ...] = ()
-    """Environment variables, with their values."""
+    """The names and values of the program's environment variables."""
     working_directory: str = "."
     services: tuple[str, ...] = ()
     count: int = 1
     balancer_file: str = ""
-    """The name of a file that sets up the balancer already; empty: there is none."""
+    """The name of an existing file that configures the balancer, or an empty string if there is none."""
     known_program: str | None = None
-    """The name of the well-known database or queue that the program is; None for any other program."""
+    """The program's name if it is a well-known database or queue, or None otherwise."""
 
     @property
     def has_port(self) -> bool:
@@ -90,7 +93,7 @@ def _render_variables(variables: Sequence[tuple[str, str]]) -> list[str]:
 
 
 def _render_probe_and_ports(starter: StarterConfig) -> list[str]:
-    """Return the lines on ports, and on how the processes are checked."""
+    """Return the YAML lines that configure the members' ports and health probe."""
     if not starter.has_port:
         return [
             "    probe: none  # a member is healthy as long as it runs. To check its port, write {Port} where the",
@@ -114,7 +117,7 @@ def _render_probe_and_ports(starter: StarterConfig) -> list[str]:
 
 
 def _render_surge_setting(starter: StarterConfig) -> list[str]:
-    """Return the lines on whether a change may start the new process beside the old one."""
+    """Return the YAML lines that say whether a member's new process may start before the old one stops."""
     if starter.known_program is not None:
         key = "neverRunTwice: true" if starter.count == 1 else "maxSurge: 0"
         return [f"    {key}  # the old process of {starter.known_program} stops before the new one starts"]
@@ -139,13 +142,16 @@ def _render_balancer(starter: StarterConfig) -> list[str]:
 
 
 def _format_yaml_scalar(text: str) -> str:
-    """Return a text as YAML, with quotes only where they are needed."""
+    """Format a string as a YAML scalar, with quotes only if they are needed."""
     is_plain = re.fullmatch(r"(?:[^\W\d]|[./])[\w./-]*", text) and text.lower() not in _YAML_KEYWORDS
     return text if is_plain else _quote_yaml_string(text)
 
 
 def _quote_yaml_string(text: str) -> str:
-    """Quote a string for YAML: in double quotes with JSON's escapes, or in single ones to avoid escapes."""
+    """Quote a string for YAML.
+
+    It gets double quotes with JSON's escapes, or single quotes where that avoids escapes.
+    """
     if text.isprintable() and "'" not in text and any(each in text for each in '"\\'):
         return f"'{text}'"
     return json.dumps(text, ensure_ascii=not text.isprintable())

@@ -1,4 +1,4 @@
-"""The status of a cluster as a list, on one host or on several: pure functions.
+"""Pure functions that format the status of a single-host or multi-host cluster as a table.
 
 A host that does not answer is shown with its last answer: how old that is, and the states of its members as unknown.
 A host itself reports the members of a silent supervisor in that way.
@@ -85,14 +85,14 @@ if TYPE_CHECKING:
     )
 
 IN_MEMORY_STORE = "memory"
-"""The store of a registry that no other machine shares."""
+"""The store name of a registry that is kept in memory and not shared with other machines."""
 
 RECENT_FAILURE_SIGN = "!"
 
 NO_LOADS_WARNING = "balancer: does not answer, so loads and error rates may be missing"
 
 NOTABLE_ERROR_RATE = 0.001
-"""The error rate from which a table gets a column for error rates."""
+"""The lowest error rate at which a table shows its ERRORS column."""
 
 APPLY_ADVICE = "run `quaestor apply --hosts all --carry` on the host with the right one"
 
@@ -101,7 +101,7 @@ _STORE_OUTAGE_EFFECTS: dict[str, str] = {
     StoreConnectionState.FALLBACK: "; balancing what runs here and the Worker agents of the configuration",
     StoreConnectionState.DEGRADED: "; balancers answer from the last known state",
 }
-"""The consequence for clients while a registry does not follow its store, by the registry's state."""
+"""The text that says how an etcd outage affects clients, for each connection state of the registry."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -110,27 +110,27 @@ class ClusterStatus:
 
     tree: TreeView
     launcher_pid: int | None
-    """The pid of the launcher; None if it was killed and the tree keeps running without it."""
+    """The launcher's pid, or None if the launcher was killed and the actors keep running without it."""
     launch_command: str = "quaestor cluster"
     """The command that launches the cluster again."""
     now: float
     """The current time, in seconds since the epoch."""
     own_host: str = ""
-    """The host that was asked; empty if the cluster has a single host."""
+    """The name of the host that reported this status, or an empty string in a single-host cluster."""
     hosts: tuple[HostView, ...] = ()
-    """All hosts, each with its last answer; empty if the cluster has a single host."""
+    """Every host of the cluster with its last reported state. It is empty in a single-host cluster."""
     selectors: tuple[str, ...] = ()
-    """The selectors that the user has given; empty for all members."""
+    """The selectors that the user gave to filter the members. It is empty if all members are shown."""
     config_errors: tuple[str, ...] = ()
     """The errors in this host's changed configuration files; empty if the files can be used."""
     loads: Mapping[str, Sequence[LoadView]] = field(default_factory=dict)
-    """The loads that the balancers report for each host's members, by host; empty if not queried."""
+    """The member loads that the balancers report, by host. It is empty if they were not queried."""
     are_loads_missing: bool = False
     """Whether a balancer did not answer, so that loads are missing."""
 
     @property
     def title(self) -> str:
-        """The name of the cluster, and the part of it that is shown."""
+        """The heading of the status output, with the cluster's name and any selectors."""
         return f"cluster {self.tree.cluster}" + (f", {', '.join(self.selectors)}" if self.selectors else "")
 
 
@@ -143,17 +143,20 @@ class HostMember:
 
     @property
     def state(self) -> str:
-        """The member's state; unknown if the host does not answer."""
+        """The member's state, or `unknown` if its host does not answer."""
         return self.member.state if self.host.is_current else UNKNOWN
 
     @property
     def since(self) -> float:
-        """When the state began; an unknown state began with the host's last answer."""
+        """The time when the member's state began.
+
+        An unknown state counts from the host's last answer.
+        """
         return self.member.since if self.host.is_current else self.host.tree_at or self.host.since
 
     @property
     def reason(self) -> str:
-        """Why the member is in this state."""
+        """The reason why the member is in its current state."""
         if self.host.is_current:
             return _describe_reason(self.member, () if self.host.tree is None else self.host.tree.agents)
         silence = (
@@ -167,7 +170,7 @@ class HostMember:
 def with_loads(
     status: ClusterStatus, loads: Mapping[str, Sequence[LoadView]], *, is_complete: bool = True
 ) -> ClusterStatus:
-    """Return a status with the loads of each host, and with the errors of the members that follow from them."""
+    """Return a copy of the status with each host's loads and the members' error rates added."""
 
     def add_tree_errors(tree: TreeView, host: str) -> TreeView:
         return replace(tree, members=add_error_rates(tree.members, loads.get(host, ())))
@@ -181,7 +184,7 @@ def with_loads(
 
 
 def filter_status(status: ClusterStatus, selectors: Sequence[str]) -> tuple[ClusterStatus, list[str]]:
-    """Return the part of a status that concerns some members or agents, and the selectors that name none."""
+    """Filter a status by selectors, and return the result with the selectors that match nothing."""
     names = [host.name for host in status.hosts] or [""]
     parsed_selectors = [(text, *split_selector(text, names)) for text in selectors]
     known: set[str] = set()
@@ -213,7 +216,7 @@ def filter_status(status: ClusterStatus, selectors: Sequence[str]) -> tuple[Clus
 
 
 def build_status_listing(status: ClusterStatus) -> OutputListing[Any]:
-    """Return the summary and the members, of all hosts if there are several."""
+    """Build the status table with its summary lines and the members of all hosts."""
     if status.hosts:
         return OutputListing(
             columns=_build_multi_host_columns(status.now),
@@ -230,7 +233,7 @@ def build_status_listing(status: ClusterStatus) -> OutputListing[Any]:
 
 
 def list_problems(status: ClusterStatus) -> list[MemberProblem]:
-    """Return what is wrong with the members of all hosts that answer."""
+    """Return the problems of the members on all hosts that answer."""
     if not status.hosts:
         return find_member_problems(sort_members(status.tree), status.tree.agents)
     trees = [(host.name, host.tree) for host in status.hosts if host.is_current and host.tree is not None]
@@ -240,7 +243,10 @@ def list_problems(status: ClusterStatus) -> list[MemberProblem]:
 
 
 def format_recent_failures(status: ClusterStatus) -> str:
-    """Return a line that names the recently failed members, which a long list hides; empty if none."""
+    """Return a line that names the recently failed members, or an empty string if there are none.
+
+    They are easy to miss in a long table.
+    """
     trees = [(host.name, host.tree) for host in status.hosts if host.is_current] or [("", status.tree)]
     members = [(one, host) for host, tree in trees if tree is not None for one in sort_members(tree)]
     found = [qualify_with_host(one.member, host) for one, host in members if has_failed_recently(one, status.now)]
@@ -248,12 +254,12 @@ def format_recent_failures(status: ClusterStatus) -> str:
 
 
 def sort_members(tree: TreeView) -> list[MemberView]:
-    """Return the members by agent and number."""
+    """Return a host's members sorted by agent and number."""
     return sorted(tree.members, key=lambda one: build_member_sort_key(one.member))
 
 
 def list_host_members(hosts: Sequence[HostView]) -> list[HostMember]:
-    """Return the members of all hosts by agent, number and host."""
+    """Return the members of all hosts, sorted by agent, number and host."""
     found = [
         HostMember(member=member, host=host)
         for host in hosts
@@ -265,7 +271,10 @@ def list_host_members(hosts: Sequence[HostView]) -> list[HostMember]:
 
 
 def has_failed_recently(member: MemberView, now: float) -> bool:
-    """Return whether a member that may serve again has failed within the last hour."""
+    """Return whether a member has been restarted after a failure within the last hour.
+
+    A job's failure counts until one of its runs succeeds.
+    """
     if member.job is not None:
         # Its failure counts until a run succeeds, which may be tomorrow.
         return member.failed_at is not None
@@ -274,13 +283,16 @@ def has_failed_recently(member: MemberView, now: float) -> bool:
 
 
 def format_member_state(member: MemberView, state: str, now: float) -> str:
-    """Format a member's state for people, with `!` if it has failed recently."""
+    """Format a member's state for display, with `!` if the member has failed recently."""
     state = member.display_state if state == member.state else state
     return f"{format_state(state)} {RECENT_FAILURE_SIGN}" if has_failed_recently(member, now) else format_state(state)
 
 
 def build_member_state_column(state: Callable[[Row], tuple[MemberView, str]], now: float) -> Column[Row]:
-    """Return the column of a member's state. People see the special words for jobs, programs the raw state."""
+    """Return the STATE column for a table of members.
+
+    Tables show the display states, such as those of jobs, and TSV output has the raw state.
+    """
 
     def choose_display_state(row: Row) -> str:
         member, found = state(row)
@@ -293,13 +305,19 @@ def build_member_state_column(state: Callable[[Row], tuple[MemberView, str]], no
 def build_member_since_column(
     since: Callable[[Row], tuple[MemberView, float]], now: float, *, tier: TableTier
 ) -> Column[Row]:
-    """Return the column of how long a member has had the state of `build_member_state_column`."""
+    """Return the column that shows how long each member has been in its displayed state.
+
+    That state is the one in `build_member_state_column`.
+    """
     for_people: Column[Row] = build_since_column(lambda row: since(row)[0].ejected_at or since(row)[1], now, tier=tier)
     return replace(for_people, exact_text=lambda row: format_timestamp(since(row)[1]))
 
 
 def build_errors_column(error_rate: Callable[[Row], float | None]) -> Column[Row]:
-    """Return the column of an error rate. A table has it only if calls fail, and programs get a number up to 1."""
+    """Return the ERRORS column, which shows the rate of failed calls.
+
+    A table has it only if calls fail. TSV output has the rate as a number from 0 to 1.
+    """
     return Column(
         title="ERRORS",
         text=lambda row: NO_VALUE if (rate := error_rate(row)) is None else describe_error_rate(rate),
@@ -311,7 +329,10 @@ def build_errors_column(error_rate: Callable[[Row], float | None]) -> Column[Row
 
 
 def choose_summary_state(member: MemberView) -> str:
-    """Return the state under which a summary counts a member: `done` for one that has completed."""
+    """Return the state under which the status summary counts a member.
+
+    A member that has completed counts as `done`.
+    """
     return DisplayState.DONE.value if member.completed and member.job is None else member.display_state
 
 
@@ -417,12 +438,12 @@ def _list_balancer_warnings(status: ClusterStatus) -> list[str]:
 
 
 def describe_killed_launcher(launch_command: str) -> str:
-    """Return the line for a tree that has lost its launcher."""
+    """Return the warning that the launcher was killed while the cluster keeps running."""
     return f"its launcher was killed; everything keeps running, and `{launch_command}` adopts the members"
 
 
 def summarise_members(states: Iterable[str]) -> str:
-    """Return how many members serve, and how many are in each other state: `3/5 members serving, 2 stopped`."""
+    """Summarise how many members are in each state: `3/5 members serving, 2 stopped`."""
     counts = Counter(states)
     of_jobs = {state: counts.pop(state) for state in sorted(counts.keys() & {*JobDisplayState})}
     total = counts.total()
@@ -439,7 +460,7 @@ def _summarise_recent_failures(members: Iterable[MemberView], now: float) -> str
 
 
 def list_tree_warnings(tree: TreeView, now: float) -> list[str]:
-    """Return a line for each part of a host's tree that needs attention."""
+    """Return the warning lines about one host's registry, coordination, agents and actors."""
     coordination = tree.coordination
     coordination_error = "" if coordination is None else coordination.trouble
     return [
@@ -456,7 +477,7 @@ def list_tree_warnings(tree: TreeView, now: float) -> list[str]:
 
 
 def list_registry_warnings(registry: RegistryView | None, now: float) -> list[str]:
-    """Return a line for a registry that does not follow its store."""
+    """Return a warning line if the registry is not in sync with etcd, or else an empty list."""
     if registry is None or registry.store == IN_MEMORY_STORE or registry.state not in _STORE_OUTAGE_EFFECTS:
         return []
     reason = f": {registry.reason}" if registry.reason else ""
@@ -488,7 +509,7 @@ def list_agent_warnings(agents: Iterable[AgentView]) -> list[str]:
 
 
 def _list_actor_warnings(actors: Iterable[ActorView]) -> list[str]:
-    """Return a line for each user's actor that does not run."""
+    """Return a warning line for each user-defined actor that is not running or starting."""
     return [
         f"actor {actor.name.removeprefix('actor/')}: {format_state(actor.state)}: {actor.reason}"
         for actor in actors
@@ -497,7 +518,7 @@ def _list_actor_warnings(actors: Iterable[ActorView]) -> list[str]:
 
 
 def _format_host_warning(host: HostView, now: float) -> str | None:
-    """Return a line for a host that does not answer or has a remark; None for any other."""
+    """Return a warning line about a host that does not answer or reports a problem, or else None."""
     if host.is_current and not host.reason:
         return None
     if host.is_current:
@@ -510,7 +531,10 @@ def _format_host_warning(host: HostView, now: float) -> str | None:
 
 
 def find_coordinator(status: ClusterStatus) -> str | None:
-    """Return the coordinating host: without etcd the first one of the configuration; None: it is not known."""
+    """Return the name of the coordinator host, or None if it is unknown.
+
+    Without etcd, the coordinator is the first host in the configuration.
+    """
     if (view := _select_coordination_view(status)) is not None:
         return view.coordinator or None
     registry = status.tree.registry
@@ -520,7 +544,7 @@ def find_coordinator(status: ClusterStatus) -> str | None:
 
 
 def _select_coordination_view(status: ClusterStatus) -> CoordinationView | None:
-    """Return the view that the hosts share through a store: this host's, unless only others can use the store."""
+    """Return this host's view of the coordination state in etcd, or another host's if only others reach etcd."""
     answering = [host for host in status.hosts if host.is_current and host.tree is not None]
     answering.sort(key=lambda host: host.name != status.own_host)
     views = [host.tree.coordination for host in answering if host.tree is not None]
@@ -529,7 +553,7 @@ def _select_coordination_view(status: ClusterStatus) -> CoordinationView | None:
 
 
 def list_placement_warnings(view: CoordinationView | None) -> list[str]:
-    """Return lines for the floating members that run nowhere, and for the hosts that have no role."""
+    """Return warnings about floating members that run nowhere and hosts excluded from coordination."""
     if view is None:
         return []
     unclaimed = (place for place in view.places if place.claimed_by == "")
@@ -549,7 +573,9 @@ def list_placement_warnings(view: CoordinationView | None) -> list[str]:
 
 
 def describe_host_differences(hosts: Sequence[HostView]) -> tuple[str, ...]:
-    """Return a line for each difference between the hosts that answer; usually there is none.
+    """Describe how the answering hosts differ in configuration, version or manual scaling.
+
+    Usually they do not differ, and the result is empty.
 
     Args:
         hosts: of one cluster, in the order of the configuration.
@@ -599,7 +625,10 @@ def _describe_manual_scaling(trees: dict[str, TreeView]) -> list[str]:
 
 
 def _group_hosts(trees: dict[str, TreeView], by: Callable[[TreeView], str]) -> list[list[str]]:
-    """Return the hosts grouped by a value, the largest group first; hosts without the value are in none."""
+    """Group host names by a value from their status, with the largest group first.
+
+    Hosts whose value is empty are left out.
+    """
     found: dict[str, list[str]] = {}
     for name, tree in trees.items():
         if value := by(tree):
@@ -616,7 +645,10 @@ def _join_names(names: Sequence[str]) -> str:
 
 
 def build_cluster_document(status: ClusterStatus) -> TreeDocument:
-    """Return the whole status as plain data; of several hosts in the same shape, with the host of each part."""
+    """Return the whole cluster status as JSON data.
+
+    With several hosts the shape is the same, and each part also names its host.
+    """
     return _build_multi_host_document(status) if status.hosts else _build_single_host_document(status)
 
 
@@ -691,7 +723,7 @@ def _build_multi_host_document(status: ClusterStatus) -> TreeDocument:
 
 
 def build_host_document(host: HostView, now: float) -> HostDocument:
-    """Return a host as plain data, without its tree."""
+    """Return a host's state as JSON data, without its members and actors."""
     return {
         "name": host.name,
         "address": host.address,
@@ -707,7 +739,7 @@ def build_host_document(host: HostView, now: float) -> HostDocument:
 
 
 def build_member_document(member: MemberView, now: float) -> MemberDocument:
-    """Return a member as plain data."""
+    """Return a member's status as JSON data."""
     return {
         "member": member.member,
         "state": member.state,
@@ -742,7 +774,7 @@ def build_member_document(member: MemberView, now: float) -> MemberDocument:
 
 
 def build_agent_document(agent: AgentView) -> AgentDocument:
-    """Return an agent as plain data."""
+    """Return an agent's status as JSON data."""
     return {
         "agent": agent.agent,
         "phase": agent.phase,
@@ -762,7 +794,7 @@ def build_agent_document(agent: AgentView) -> AgentDocument:
 
 
 def build_actor_fields(actor: ActorView) -> ActorFields:
-    """Return an actor as plain data, without its times."""
+    """Return an actor's status as JSON fields, without the timestamps."""
     return {
         "name": actor.name,
         "parent": actor.parent,

@@ -1,4 +1,4 @@
-"""Text that is safe and fits a terminal, and how durations, times and states are written.
+"""Helpers that escape and truncate text for a terminal, and format durations, times and states.
 
 Anybody who may write to the registry or run a service may supply text that a command shows. `escape_unprintable`
 escapes it, so that none of it reaches a terminal as a command.
@@ -18,21 +18,24 @@ _COLOUR_PATTERN = re.compile(r"(\x1b\[[0-9;]*m)")
 
 
 def escape_unprintable(text: str) -> str:
-    """Return a text in which escapes replace invisible characters and terminal commands."""
+    """Replace unprintable characters and terminal control codes in a text with backslash escapes."""
     if text.isprintable():
         return text
     return "".join(each if each.isprintable() else each.encode("unicode_escape").decode("ascii") for each in text)
 
 
 def sanitize_for_terminal(text: str) -> str:
-    """Return a line without control characters, but with its colours. Of a progress bar, keep the last state."""
+    """Escape the control characters in a line of output, but keep its colour codes.
+
+    Of a progress bar that redraws itself, only the last state is kept.
+    """
     pieces = _COLOUR_PATTERN.split(text.rstrip("\r").rpartition("\r")[2].expandtabs())
     line = "".join(piece if _COLOUR_PATTERN.fullmatch(piece) else escape_unprintable(piece) for piece in pieces)
     return f"{line}\x1b[0m" if len(pieces) > 1 else line
 
 
 def measure_width(text: str) -> int:
-    """Return how many cells of a terminal a text takes."""
+    """Return the width of a text in terminal columns."""
     return len(text) if text.isascii() else sum(map(_count_cells, text))
 
 
@@ -66,23 +69,23 @@ def _count_cells(character: str) -> int:
 
 
 def format_clock_time(seconds: float) -> str:
-    """Return a time since the epoch as people read it on this machine, with the date if that is not today."""
+    """Format epoch seconds as a local time of day, with the date unless it is today."""
     local = datetime.fromtimestamp(seconds).astimezone()
     return f"{local:%H:%M:%S}" if local.date() == datetime.now().astimezone().date() else f"{local:%b %d %H:%M:%S}"
 
 
 def format_timestamp(seconds: float) -> str:
-    """Return a time since the epoch as ISO 8601."""
+    """Format epoch seconds as an ISO 8601 timestamp."""
     return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="milliseconds")
 
 
 def format_optional_timestamp(seconds: float | None) -> str | None:
-    """Return a time that may be missing as ISO 8601."""
+    """Format epoch seconds as an ISO 8601 timestamp, or return None for None."""
     return None if seconds is None else format_timestamp(seconds)
 
 
 def format_state(state: str) -> str:
-    """Return the name of a state for people."""
+    """Format a state's name for display, with spaces instead of underscores."""
     return state.replace("_", " ")
 
 

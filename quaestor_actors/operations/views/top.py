@@ -1,4 +1,4 @@
-"""Lists the members with their CPU use, memory and load, those with a problem first: pure functions."""
+"""Pure functions that build the table of `quaestor top`: members with CPU usage, memory and load."""
 
 from __future__ import annotations
 
@@ -37,16 +37,19 @@ _STATES_WORST_FIRST = (
 )
 _UNITS = (("G", 1 << 30), ("M", 1 << 20), ("K", 1 << 10))
 _DECIMAL_BELOW = 10
-"""The number of units below which a size is shown with a decimal place."""
+"""The limit below which a memory size is shown with one decimal place, as in `9.5M`."""
 _CPU_SORT_STEP = 10.0
-"""The step to which CPU% is rounded for sorting, so that idle members do not swap places at each poll."""
+"""The granularity to which CPU usage is rounded for sorting.
+
+It keeps idle members from swapping places at each poll.
+"""
 
 
 class SortBy(StrEnum):
-    """The order of the members; the values are shown to the user."""
+    """The sort orders of `quaestor top`. The values are shown to the user."""
 
     WRONG = "what is wrong"
-    """Members with a problem first, then busy ones, then the others by name."""
+    """The order that puts members with a problem first, then busy members, then the rest by name."""
     CPU = "CPU"
     MEMORY = "memory"
     LOAD = "load"
@@ -55,7 +58,7 @@ class SortBy(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MachineLoad:
-    """The load of this machine."""
+    """The load average, CPU count and memory usage of this machine."""
 
     load_average: float
     """The number of processes that run or wait for a CPU, averaged over the last minute."""
@@ -77,7 +80,7 @@ class TopMeasurements:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TopRow:
-    """One member with its measurements."""
+    """One row of `quaestor top`: a member with its resource usage."""
 
     member: MemberView
     host: str
@@ -94,7 +97,7 @@ class TopRow:
 def build_top_listing(
     status: ClusterStatus, measurements: TopMeasurements, order: SortBy = SortBy.WRONG
 ) -> OutputListing[TopRow]:
-    """Return the summary of the status, the load of this machine, and the members in an order."""
+    """Build the output of `quaestor top`: status summary, machine load and the sorted members."""
     summary = build_status_listing(status)
     rows = _build_rows(status, measurements)
     return OutputListing(

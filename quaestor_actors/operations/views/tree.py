@@ -1,4 +1,4 @@
-"""The tree of a cluster, drawn and as a list: pure functions."""
+"""Pure functions that format a cluster's supervision tree as a drawing and as a table."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from quaestor_actors.operations.views.text import NO_VALUE, format_optional_numb
 
 
 class TreeNodeKind(StrEnum):
-    """What a node of the tree stands for."""
+    """The kinds of node in the displayed supervision tree."""
 
     HOST = "host"
     LAUNCHER = "launcher"
@@ -32,7 +32,7 @@ class TreeNodeKind(StrEnum):
 
 
 class LauncherState(StrEnum):
-    """The state of the launcher in the tree, which keeps running without it."""
+    """The state of the launcher process. The supervision tree keeps running if it is killed."""
 
     RUNNING = "running"
     KILLED = "killed"
@@ -40,7 +40,7 @@ class LauncherState(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TreeNode:
-    """One node of the tree: a host, or a process on it."""
+    """One host or process in the displayed supervision tree."""
 
     connectors: str = ""
     """The box-drawing characters that connect the node to its parent."""
@@ -58,7 +58,9 @@ class TreeNode:
 
 
 def build_tree_listing(status: ClusterStatus) -> OutputListing[TreeNode]:
-    """Return the tree: the launcher, actors below their parents, and members below their agents.
+    """Build the listing of the supervision tree, from the launcher down to the members.
+
+    Actors are below their parents, and members are below their agents.
 
     Each of several hosts has a tree of its own.
     """

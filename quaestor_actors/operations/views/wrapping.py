@@ -11,7 +11,9 @@ _RESETS = frozenset({"\x1b[m", "\x1b[0m"})
 
 
 def wrap_coloured_line(line: str, width: int) -> list[str]:
-    """Return the rows of a line, each at most `width` cells wide. Colours continue in the next row.
+    """Wrap a line with colour codes into rows of at most `width` terminal columns.
+
+    Colours continue in the next row.
 
     Args:
         line: printable, but for colours.
@@ -37,5 +39,5 @@ def wrap_coloured_line(line: str, width: int) -> list[str]:
 
 
 def strip_colours(line: str) -> str:
-    """Return a line without its colours."""
+    """Return a line without its ANSI colour codes."""
     return _COLOUR_PATTERN.sub("", line)

@@ -1,4 +1,4 @@
-"""The clients of the balancers' xDS control planes as a list: pure functions."""
+"""Pure functions that format the xDS clients of the balancers as a table."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ if TYPE_CHECKING:
 
 
 class XdsClientState(StrEnum):
-    """Whether a client has accepted what the control plane has sent."""
+    """The sync state of an xDS client: whether it has accepted the resources that were sent to it."""
 
     CURRENT = "current"
     BEHIND = "behind"
-    """The client has not yet accepted the newest version of everything."""
+    """The state of a client that has not yet accepted the newest version of every resource."""
     REJECTS = "rejects"
 
 
@@ -43,7 +43,7 @@ _MAX_NAMES = 3
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class XdsClientRow:
-    """A client, and the host whose balancer it uses."""
+    """One row of `quaestor xds`: an xDS client and the host whose balancer it uses."""
 
     host: str
     """The name of the balancer's host; empty if the cluster has a single host."""
@@ -51,7 +51,7 @@ class XdsClientRow:
 
     @property
     def state(self) -> XdsClientState:
-        """The client's state."""
+        """Whether the xDS client is up to date, is behind, or rejects a resource."""
         if self.client.rejections:
             return XdsClientState.REJECTS
         return XdsClientState.CURRENT if self.client.is_current else XdsClientState.BEHIND
@@ -63,26 +63,29 @@ class XdsClientRow:
 
     @property
     def reason(self) -> str:
-        """The client's rejections, and its services without locations, for people; often empty."""
+        """A text that lists the client's rejected resources and its services without locations, if any."""
         unserved = self.client.unserved
         missing = (f"no location of {summarise_names(unserved)}",) if unserved else ()
         return "; ".join((*map(describe_rejection, self.client.rejections), *missing))
 
 
 def describe_rejection(rejection: RejectionView) -> str:
-    """Return what a client rejects, and the reason."""
+    """Describe a resource that an xDS client rejects, with the client's reason."""
     return f"the {rejection.kind} {rejection.resource or '(not named)'}: {rejection.reason}"
 
 
 def summarise_names(services: Sequence[str]) -> str:
-    """Join the first few names, and say how many more there are."""
+    """Join the first few service names, and say how many more there are."""
     rest = len(services) - _MAX_NAMES
     first_names = ", ".join(services[:_MAX_NAMES])
     return f"{first_names} and {rest} more" if rest > 0 else first_names
 
 
 def list_rejection_facts(rows: Sequence[XdsClientRow]) -> list[tuple[str, str]]:
-    """Return what clients reject, and why, as facts with a label in front of the first one."""
+    """Return (label, text) pairs that describe the resources which xDS clients reject.
+
+    Only the first pair has a label.
+    """
     facts = [
         f"{row.client.address} (node {row.client.node_id or NO_VALUE}, "
         f"{row.user_agent}) rejects {describe_rejection(each)}"
@@ -97,7 +100,7 @@ def list_rejection_facts(rows: Sequence[XdsClientRow]) -> list[tuple[str, str]]:
 def build_clients_listing(
     rows: Sequence[XdsClientRow], *, cluster: str, addresses: Iterable[str], now: float, remarks: tuple[str, ...] = ()
 ) -> OutputListing[XdsClientRow]:
-    """Return the clients as a list.
+    """Build the table of xDS clients.
 
     Args:
         rows: the clients.
@@ -139,7 +142,7 @@ def _build_columns(now: float) -> tuple[Column[XdsClientRow], ...]:
 
 
 def build_client_document(row: XdsClientRow, now: float) -> XdsClientDocument:
-    """Return a client as plain data."""
+    """Return an xDS client as JSON data."""
     client = row.client
     return {
         "address": client.address,

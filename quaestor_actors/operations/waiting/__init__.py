@@ -1,1 +1,1 @@
-"""The goals of commands, and whether members have reached them."""
+"""Waiting for members to reach the state that a command such as `start` or `apply` requested."""

@@ -1,4 +1,4 @@
-"""The goals of a command, and whether members have reached them: pure functions over what hosts show."""
+"""Pure functions that define the states a command waits for, and check whether members reach them."""
 
 from __future__ import annotations
 
@@ -35,48 +35,51 @@ class WantedState(StrEnum):
     SERVING = "serving"
     STOPPED = "stopped"
     RESTARTED = "restarted"
-    """The member is serving, or is drained, with a new process."""
+    """The member has a new process that is serving or drained."""
     DRAINED = "drained"
-    """The member gets no new requests, and has no open ones as far as is known."""
+    """The member gets no new requests and has no known requests in progress."""
     REPLACED = "replaced"
     """The member runs as configured, with a new process if necessary."""
     GONE = "gone"
     """The member is no longer configured, and has ended."""
     RAN = "ran"
-    """The member is a job, and the run that an operator has requested has succeeded."""
+    """The job's run that an operator requested has succeeded."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Goal:
-    """The outcome that a command wants for one member, and the member's state before."""
+    """The state that a command waits for one member to reach, with the member's state before the command."""
 
     member: str
     outcome: WantedState
     host: str = ""
-    """The name of the member's host among several; empty for this host."""
+    """The name of the member's host in a multi-host cluster, or an empty string for this host."""
     state_before: str | None = None
-    """The state of the member before the command; None: there was no such member."""
+    """The member's state before the command, or None if the member did not exist."""
     incarnation: int = 0
     rolling_restarts_before: int | None = None
-    """For a rolling restart: the number of rolling restarts that the agent had before the command."""
+    """The agent's count of rolling restarts before the command, or None if this is no rolling restart."""
     has_verdict: bool = False
-    """Whether the change has its verdict. Then only the current state counts: the process may be the old one."""
+    """Whether the trial of the configuration change is over.
+
+    From then on only the member's current state counts, and its process may still be the old one.
+    """
     last_run_number: int = 0
-    """For a job: the number of its last run before the command."""
+    """The number of the job's last run before the command, if the member is a job."""
 
     @property
     def name(self) -> str:
-        """The name of the member as an operator writes it."""
+        """The member's name with its host if it has one, such as `Worker/2@a3`."""
         return qualify_with_host(self.member, self.host)
 
 
 class GoalProgress(StrEnum):
-    """The progress of a goal: reached, still open, or failed."""
+    """The progress of a member towards the state that a command waits for: reached, open or failed."""
 
     REACHED = "reached"
     OPEN = "open"
     FAILED = "failed"
-    """The cluster will not reach the goal by itself."""
+    """The member will not reach the wanted state without an operator's help."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -98,7 +101,7 @@ class Blocker:
     state: str
     reason: str
     next_step: str = ""
-    """The cluster's next step for this member or host, for people."""
+    """The text that says what the cluster will do next about this member or host."""
 
 
 UP_STATES = frozenset({MemberState.SERVING, MemberState.DRAINED})
@@ -109,7 +112,7 @@ _STOPPING_STATES = frozenset({MemberState.DRAINING, MemberState.STOPPING})
 def build_goals(
     tree: TreeView, members: Iterable[str], outcome: WantedState, *, host: str = "", is_rolling: bool = False
 ) -> tuple[Goal, ...]:
-    """Return a goal for each of these members.
+    """Return one goal per member, each with the same wanted state.
 
     Args:
         tree: what the host shows before the command.
@@ -133,7 +136,7 @@ def build_goals(
 
 
 def build_plan_goals(plan: ChangePlan, spec: ClusterSpec, tree: TreeView, *, host: str = "") -> tuple[Goal, ...]:
-    """Return a goal for each member that a plan touches, and for those that the agents are still replacing.
+    """Return the goals for all members that a configuration plan changes or that are still being replaced.
 
     Args:
         plan: the changes.
@@ -174,7 +177,9 @@ def _derive_wanted_states(action: PlanAction, spec: ClusterSpec, tree: TreeView)
 
 
 def check_goals(hosts: Iterable[HostView], goals: Sequence[Goal]) -> list[GoalState]:
-    """Return for each goal whether it has been reached. All goals on a host that does not answer are open.
+    """Return the progress of each goal, based on the hosts' current status.
+
+    All goals on a host that does not answer are open.
 
     Args:
         hosts: with their current trees; the only host of a cluster on one machine has an empty name.
@@ -235,7 +240,10 @@ def _evaluate_goal(goal: Goal, member: MemberView | None, agent: AgentView | Non
 
 
 def _evaluate_job_goal(goal: Goal, member: MemberView, job: JobView) -> GoalState:
-    """Return the state of a job's goal. `stop` pauses a job; `start` and `restart` resume its schedule."""
+    """Return the progress of a goal whose member is a job.
+
+    `stop` pauses a job; `start` and `restart` resume its schedule.
+    """
     state = GoalState(goal=goal, progress=GoalProgress.OPEN, state=choose_summary_state(member), reason=member.reason)
     if goal.outcome is WantedState.RAN:
         run = next((run for run in job.runs if run.number > goal.last_run_number and run.due_at is None), None)
@@ -252,7 +260,7 @@ def _evaluate_job_goal(goal: Goal, member: MemberView, job: JobView) -> GoalStat
 
 
 def _evaluate_missing_member(goal: Goal, agent: AgentView | None) -> GoalState:
-    """Return the state of a goal whose member is missing: it is not there yet, or no longer."""
+    """Return the progress of a goal whose member does not exist yet, or no longer exists."""
     # A member that a settled change has lost was removed by it, or has moved to another host.
     is_removed = goal.has_verdict and goal.state_before is not None
     if goal.outcome in {WantedState.STOPPED, WantedState.GONE} or is_removed:
@@ -268,7 +276,10 @@ def _evaluate_missing_member(goal: Goal, agent: AgentView | None) -> GoalState:
 
 
 def _judge_progress(goal: Goal, member: MemberView, agent: AgentView | None) -> GoalProgress:
-    """Return whether a goal has been reached. A job that has done its work counts as serving."""
+    """Return whether a member has reached its wanted state, has failed to, or still may.
+
+    A job that has done its work counts as serving.
+    """
     has_new_process = member.incarnation > goal.incarnation
     has_changed = has_new_process or goal.state_before not in {member.state, UNKNOWN}
     match goal.outcome:
@@ -302,7 +313,10 @@ def _judge_progress(goal: Goal, member: MemberView, agent: AgentView | None) -> 
 
 
 def _judge_after_verdict(goal: Goal, member: MemberView, agent: AgentView | None) -> GoalProgress:
-    """Return whether a member runs as configured, now that the change has its verdict."""
+    """Return the progress of a goal after the trial of the configuration has ended.
+
+    The goal is reached if the member runs as configured.
+    """
     # An agent that is no longer configured is not listed.
     if agent is None or member.member in agent.to_replace:
         return GoalProgress.OPEN
@@ -325,7 +339,9 @@ def _judge_after_verdict(goal: Goal, member: MemberView, agent: AgentView | None
 
 
 def find_blockers(hosts: Iterable[HostView], states: Sequence[GoalState], now: float) -> list[Blocker]:
-    """Return the members for which open goals wait. Members that serve while they wait come last.
+    """Return the members and hosts that keep a command's goals from being reached.
+
+    Members that are serving in the meantime come last.
 
     A host that does not answer is one blocker.
 
@@ -390,14 +406,20 @@ def _build_blocker(member: MemberView, agent: AgentView | None, now: float, host
 
 
 def find_shutdown_blockers(members: Iterable[MemberView], agents: Mapping[str, AgentView], now: float) -> list[Blocker]:
-    """Return the members for which the stop of a whole cluster waits; it leaves others running."""
+    """Return the members that are still stopping and so delay the cluster's shutdown.
+
+    The shutdown leaves the other members running.
+    """
     going = [member for member in members if member.state in _STOPPING_STATES]
     going.sort(key=lambda one: one.deadline or now, reverse=True)
     return [_build_blocker(member, agents.get(MemberName.parse(member.member).agent), now) for member in going]
 
 
 def format_blocker_line(found: Sequence[Blocker]) -> str:
-    """Return the first blocker and the number of others, as a line that stays until something changes."""
+    """Return a "waiting for" line that names the first blocker and counts the others.
+
+    The line stays the same until something changes.
+    """
     return escape_unprintable(
         f"waiting for {name_first_blocker(found)}: {format_state(found[0].state)}: {found[0].reason}"
     )
@@ -409,7 +431,7 @@ def name_first_blocker(found: Sequence[Blocker]) -> str:
 
 
 def format_reached_count(states: Sequence[GoalState]) -> str:
-    """Return how many of several goals have been reached: `2/5`; nothing for a single one."""
+    """Format the count of reached goals, such as `2/5`, or return an empty string for a single goal."""
     reached = sum(each.progress is GoalProgress.REACHED for each in states)
     return f"{reached}/{len(states)}" if len(states) > 1 else ""
 

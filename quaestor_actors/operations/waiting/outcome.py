@@ -1,4 +1,4 @@
-"""The outcome of a change that a cluster has accepted: pure functions over the views of its hosts.
+"""Pure functions that decide whether a requested change has succeeded, has failed or is in progress.
 
 The commands and the API judge every change with `judge_change`.
 """
@@ -38,20 +38,26 @@ FAILED_RESULTS = frozenset(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WantedConfiguration:
-    """The configuration that a change wants to bring into force."""
+    """The configuration that a command waits to see in force, and the conditions for success."""
 
     number: int
-    """The number of the last entry in the host's history; 0 for a 0.1.0 launcher, which keeps no history."""
+    """The number of the last entry in the host's configuration history.
+
+    It is 0 for a launcher of version 0.1.0, which keeps no history.
+    """
     needs_verdict: bool = True
-    """Whether a trial must pass. Not if the entry has none, or was reverted to the last good configuration."""
+    """Whether the configuration must pass a trial before the change counts as done.
+
+    It is False if the entry has no trial, or was reverted to the last good configuration.
+    """
     needs_all_members: bool = True
     """Whether members that the change does not touch must be serving, too."""
     canary: Canary | None = None
-    """The number or share of each agent's members that get the configuration; None: all."""
+    """The number or share of each agent's members that get the configuration, or None for all of them."""
     is_trial_running: bool = False
     """Whether the trial had already begun when the canary was requested."""
     new_agents: frozenset[str] = frozenset()
-    """The names of new agents. Their members are not known before they start."""
+    """The names of the agents that the configuration adds. Their members are unknown until they start."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,36 +65,36 @@ class RequestedChange:
     """A change that a cluster has accepted, with the goals for which a command waits."""
 
     title: str
-    """The name of the change for people, such as `restart Worker`."""
+    """The name of the change as shown to the user, such as `restart Worker`."""
     goals: tuple[Goal, ...] = ()
     host: str = THIS_HOST
-    """The host whose configuration changes, if one does."""
+    """The host whose configuration changes, if the change is a configuration change."""
     configuration: WantedConfiguration | None = None
-    """The configuration that the change brings; None if it affects only members."""
+    """The configuration that the change applies, or None if the change only acts on members."""
     error: str = ""
-    """The description of the part of the change that will not succeed; empty if there is none."""
+    """The error message for a part of the change that is already known to fail, or an empty string."""
 
     @property
     def names_hosts(self) -> bool:
-        """Whether the change affects hosts by name, and not only this host."""
+        """Whether the change targets hosts by their names instead of only the local host."""
         return bool(self.host) or any(goal.host for goal in self.goals)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeOutcome:
-    """The outcome of a change so far."""
+    """The current result of a requested change: still open, reached or failed."""
 
     change: RequestedChange
     progress: GoalProgress
     states: Sequence[GoalState]
     error: str = ""
-    """The reason why the change has failed, for people."""
+    """The error message for the user if the change has failed."""
     configuration: ConfigurationView | None = None
-    """The last configuration of the host; None if the change brings none."""
+    """The host's last configuration change, or None if the request applies no configuration."""
 
 
 def judge_change(change: RequestedChange, hosts: Mapping[str, HostView]) -> ChangeOutcome:
-    """Return the outcome of a change so far.
+    """Evaluate whether a requested change has succeeded, has failed or is still in progress.
 
     Args:
         change: the change.
@@ -112,7 +118,10 @@ def judge_change(change: RequestedChange, hosts: Mapping[str, HostView]) -> Chan
 def _judge_configuration(
     change: RequestedChange, wanted: WantedConfiguration, host: HostView, tree: TreeView
 ) -> ChangeOutcome:
-    """Return the outcome of a configuration: first its verdict counts, then the commit, and then the members."""
+    """Evaluate the progress of a configuration change on one host.
+
+    The verdict of the trial counts first, then the commit, and then the members.
+    """
     view = tree.change
     error = "" if view is None else _find_error(wanted, view, tree)
     is_open = bool(error) or (view is not None and wanted.needs_verdict and view.result == ConfigurationOutcome.TRIAL)
@@ -144,7 +153,10 @@ def _judge_configuration(
 
 
 def _find_error(wanted: WantedConfiguration, view: ConfigurationView, tree: TreeView) -> str:
-    """Return why a configuration will not be in force as it was asked for; empty: it is, or may still be."""
+    """Return why the requested configuration will not come into force, or an empty string if it still may.
+
+    The result is also empty if the configuration is in force.
+    """
     if view.number != wanted.number:
         return f"configuration {view.number} has replaced {wanted.number} meanwhile ({view.how} by {view.by})"
     if not wanted.needs_verdict:
@@ -158,7 +170,10 @@ def _find_error(wanted: WantedConfiguration, view: ConfigurationView, tree: Tree
 
 
 def explain_late_canary(tree: TreeView, canary: Canary) -> str:
-    """Return why a canary comes too late for the last configuration of a host, with the remedy; empty: it does not."""
+    """Return an error with advice if more members already have the configuration than the canary allows.
+
+    Return an empty string if the canary is not too late.
+    """
     view = tree.change
     if view is None or view.former is None or view.result in FAILED_RESULTS:
         return ""
@@ -179,7 +194,7 @@ def explain_late_canary(tree: TreeView, canary: Canary) -> str:
 def _list_goals(
     change: RequestedChange, wanted: WantedConfiguration, tree: TreeView, *, is_canary: bool
 ) -> tuple[Goal, ...]:
-    """Return the goals of a change, with those of members that were not known when it began."""
+    """Return the goals of a change, including goals for members that were unknown when it began."""
     # The agents choose the canaries. Whatever else the plan names waits for `promote`.
     known = () if is_canary else change.goals
     late = (
@@ -191,7 +206,7 @@ def _list_goals(
 
 
 def _reopen_reverted(states: Sequence[GoalState], tree: TreeView) -> list[GoalState]:
-    """Reopen the goals of members that failed the trial: they got a new process, but did not change."""
+    """Reopen the goals of members that were restarted with the old configuration after a failed trial."""
     unchanged = {each.member for each in tree.members if not each.is_changed and not each.job}
     return [
         replace(each, progress=GoalProgress.OPEN)
@@ -204,7 +219,7 @@ def _reopen_reverted(states: Sequence[GoalState], tree: TreeView) -> list[GoalSt
 def _check_members_without_goal(
     wanted: WantedConfiguration, host: HostView, tree: TreeView, goals: Sequence[Goal]
 ) -> list[GoalState]:
-    """Return the members without a goal that do not run as configured."""
+    """Return unreached goals for other members that do not run as configured but had no goal yet."""
     touched = {name for agent in tree.agents for name in agent.to_replace}
     kept = (
         each.member
@@ -226,7 +241,7 @@ def _check_members_without_goal(
 
 
 def _is_committing(tree: TreeView) -> bool:
-    """Return whether the host still removes or replaces an actor, such as the balancer or a supervisor."""
+    """Return whether the host is still removing or replacing an actor, such as a balancer or supervisor."""
     return any(each.state in {ActorState.STARTING, ActorState.STOPPING} for each in tree.actors)
 
 

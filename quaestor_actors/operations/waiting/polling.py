@@ -1,4 +1,4 @@
-"""Polls the hosts that a change affects, for those who wait for its outcome."""
+"""Polls the hosts that a change affects while a command waits for its outcome."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from quaestor_actors.operations.queries.hosts import THIS_HOST, ask_hosts, fetch
 
 POLL_INTERVAL_S = 0.25
 FIRST_POLL_INTERVAL_S = 0.01
-"""The delay after the first poll. It is short, as many goals are reached at once.
+"""The delay after the first poll of the hosts. It is short because many goals are reached at once.
 
 Each further delay is twice as long, up to `POLL_INTERVAL_S`.
 """
 
 
 def fetch_affected_hosts(directory: Path, *, has_others: bool) -> dict[str, HostView]:
-    """Return the hosts that a change affects, by name and with their current trees.
+    """Fetch the current status of the hosts that a change affects, by host name.
 
     Args:
         directory: the cluster's runtime directory.

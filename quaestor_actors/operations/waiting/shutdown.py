@@ -1,4 +1,4 @@
-"""Stops a cluster and waits for it, whatever state its launcher and its root are in."""
+"""Stops a cluster and waits for it to end, even if its launcher or root actor hangs or is gone."""
 
 from __future__ import annotations
 
@@ -26,27 +26,33 @@ from quaestor_actors.transport.running_clusters import RESTORE_TIMEOUT_S, is_ali
 
 POLL_INTERVAL_S = 0.25
 ROOT_SILENCE_TIMEOUT_S = 15.0
-"""The seconds of silence after which a root without a launcher counts as hung. A launcher replaces it."""
+"""The seconds without an answer after which a root actor that has no launcher counts as hung.
+
+If there is a launcher, the launcher replaces a hung root.
+"""
 ROOT_REPLACEMENT_TIMEOUT_S = 30.0
-"""The seconds in which a launcher replaces a hung root. After that, the launcher gets a signal anyway."""
+"""The seconds to wait for the launcher to replace a hung root actor before the launcher is signalled."""
 KILL_TIMEOUT_S = 10.0
 LAUNCHER_FILES = (runtime_directory.SYSTEM_FILE_NAME, runtime_directory.ADMIN_PID_NAME, "scaled.json")
 """The files that a launcher removes when its cluster stops."""
 
 WaitCallback = Callable[[str, str], None]
-"""A callback that repeatedly gets what the command waits for and the next step. It may raise to abort."""
+"""A progress callback that receives what the shutdown is waiting for and what happens next.
+
+It is called repeatedly, and may raise an exception to abort.
+"""
 
 
 @dataclass(slots=True)
 class _ShutdownAttempts:
-    """The steps that a command has taken so far to get its stop request through."""
+    """The record of what a command has tried so far to make an unresponsive cluster stop."""
 
     silent_since: float | None = None
-    """The time since which no root has answered."""
+    """The time since which the root actor has not answered, or None if it answers."""
     signals_sent: int = 0
     """The number of signals that were sent to the launcher."""
     has_killed_root: bool = False
-    """Whether the command has killed a root that did not answer."""
+    """Whether the command has killed a root actor that did not answer."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,7 +67,7 @@ class ClusterShutdown:
     """Whether members are killed without time to exit by themselves."""
     on_waiting: WaitCallback
     on_accepted: Callable[[], None]
-    """The callback for the moment from which the cluster stops even without this command."""
+    """The callback that runs once the cluster will stop even if this command exits."""
 
     def stop_and_wait(self) -> bool:
         """Stop the cluster, and return when neither its launcher nor its actors are alive.
@@ -85,7 +91,9 @@ class ClusterShutdown:
         return may_have_left_members
 
     def _stop_with_launcher(self, launcher: WatchedProcess) -> None:
-        """Ask the root, which tells the launcher. Signal the launcher only if no root can be asked.
+        """Stop a cluster whose launcher is running, by asking the root actor.
+
+        The root tells the launcher. The launcher gets a signal only if no root can be asked.
 
         The launcher takes a second signal as a request to kill members at once. So two commands at the same time, or
         one beside Ctrl+C, must not send two.
@@ -124,7 +132,7 @@ class ClusterShutdown:
                     self._handle_silent_root(launcher, attempts, can_ask=can_ask)
 
     def _handle_silent_root(self, launcher: WatchedProcess, attempts: _ShutdownAttempts, *, can_ask: bool) -> None:
-        """Wait for a root that answers; if none does for a long time, send the launcher a signal."""
+        """Keep waiting for the root actor to answer, and signal the launcher if that takes too long."""
         has_tree = can_ask and runtime_directory.read_system_record(self.directory) is not None
         if (
             has_tree
@@ -150,7 +158,9 @@ class ClusterShutdown:
             self.on_waiting("waiting for the launcher", "")
 
     def _stop_orphaned_actors(self) -> bool:
-        """Stop the actors of a killed launcher: have the root stop everything, then kill the actor system.
+        """Stop the actors whose launcher was killed.
+
+        The root actor is asked to stop everything, and then the actor system is killed.
 
         Returns:
             Whether the root has not done so.
@@ -186,7 +196,7 @@ class ClusterShutdown:
         return root is None
 
     def _watch_actor_system(self) -> WatchedProcess | None:
-        """Return the administrator of the actor system, with which all actors end."""
+        """Start watching the actor system's admin process, whose exit ends all actors, and return it."""
         admin = runtime_directory.find_running_admin(self.directory) or process_locks.find_lock_holder(
             ProcessRole.ACTOR_SYSTEM, self.directory
         )

@@ -1,4 +1,4 @@
-"""The members for which `quaestor wait` waits: pure functions over what hosts show."""
+"""Pure functions that find the members for which `quaestor wait` still has to wait."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class PollResult:
 def find_wait_blockers(
     hosts: Iterable[HostView], selectors: Sequence[str], outcome: WantedState, *, now: float
 ) -> PollResult:
-    """Return the members that have not reached an outcome, and hosts that do not answer.
+    """Return the members that have not reached the wanted state, and the hosts that do not answer.
 
     Args:
         hosts: with their current trees; the only host of a cluster on one machine has an empty name.
@@ -108,12 +108,15 @@ def _list_floating(trees: Iterable[TreeView]) -> tuple[str, ...]:
 
 
 def _waits_for_silent_host(name: str, where: str | None, outcome: WantedState) -> bool:
-    """Return whether a selector of floating members must still wait for a host that does not answer."""
+    """Return whether a selector of floating members has to wait for a host that does not answer."""
     return where is not None or name.lower() in ALL_SELECTORS or outcome is WantedState.STOPPED
 
 
 def _find_absent(floating: Sequence[str], where: str | None, trees: Mapping[str, TreeView]) -> list[Blocker]:
-    """Return the floating members that no host has; or, if one host is named, all of them while it has none."""
+    """Return a blocker for each floating member that is not on any host yet.
+
+    If one host is named, all the members are blockers for as long as that host has none of them.
+    """
     there = {each.member for host, tree in trees.items() if where in {None, host} for each in tree.members}
     absent = [name for name in floating if name not in there]
     if where is not None and (where not in trees or len(absent) < len(floating)):
@@ -177,14 +180,14 @@ def _build_blocker(member: MemberView, agent: AgentView | None, now: float, host
 
 
 def _may_have_member(host: HostView, name: str) -> bool:
-    """Return whether a host that does not answer may have such a member."""
+    """Return whether an unresponsive host may have a member that matches the given name."""
     if host.tree is None:
         return True
     return bool(select_members([name], [member.member for member in host.tree.members]).members)
 
 
 def format_timeout_report(blockers: Sequence[Blocker], outcome: WantedState, timeout_s: float) -> str:
-    """Return a line for each member that has not reached the outcome in time, with the reason."""
+    """Return the timeout message, which lists each member that missed the wanted state and the reason."""
     have = "do not serve" if outcome is WantedState.SERVING else "have not stopped"
     lines = [f"quaestor: after {timeout_s:g} s these {have}:"]
     lines += [escape_unprintable(f"  {each.name}: {format_state(each.state)}: {each.reason}") for each in blockers]

@@ -1,1 +1,1 @@
-"""The HTTP API: the same documents as the commands show, for programs."""
+"""The HTTP API, which serves the same JSON documents that the commands print."""

@@ -1,4 +1,4 @@
-"""The application behind the API's port: from a request to an operation, and from its result to an answer."""
+"""The Starlette application that routes HTTP requests to API operations and builds their responses."""
 
 from __future__ import annotations
 
@@ -71,7 +71,10 @@ def build_application(start: StartApi, *, tokens: TokenProvider, host_names: Seq
 async def _handle_request(
     operation: ApiOperation, start: StartApi, tokens: TokenProvider, request: Request
 ) -> Response:
-    """Answer a request. Every document, error and stream of an operation passes `filter_response` here."""
+    """Authenticate a request, run its API operation, and return the response.
+
+    Every document, error and stream of an operation passes `filter_response` here.
+    """
     token = authenticate_request(request, tokens())
     if operation.permission is Permission.OPERATE and token.permission is not Permission.OPERATE:
         raise HTTPException(403, f"the token {token.name} is only for reading")
@@ -110,7 +113,7 @@ async def _perform_operation(operation: ApiOperation, api_request: ApiRequest) -
 
 
 def _pop_selectors(operation: ApiOperation, raw_values: dict[str, list[Json]]) -> tuple[str, ...]:
-    """Remove `select` from the values of a request, and return the selectors that it names."""
+    """Remove the parameter `select` from a request's parameters, and return its selectors."""
     named = _parse_values("select", parse_text, raw_values.pop("select", []))
     if named and not operation.has_selectors:
         raise HTTPException(400, "this request is not about members: leave out select")
@@ -120,7 +123,7 @@ def _pop_selectors(operation: ApiOperation, raw_values: dict[str, list[Json]]) -
 
 
 async def _read_raw_values(request: Request) -> dict[str, list[Json]]:
-    """Return the values that a client has sent, by name."""
+    """Return the unparsed parameters from a request's query string and JSON body, by name."""
     raw_values: dict[str, list[Json]] = {}
     for name, value in request.query_params.multi_items():
         raw_values.setdefault(name, []).append(value)
@@ -138,7 +141,7 @@ async def _read_raw_values(request: Request) -> dict[str, list[Json]]:
 
 
 def _parse_parameters(operation: ApiOperation, raw_values: Mapping[str, Sequence[Json]]) -> ParameterValues:
-    """Return the value of each parameter; refuse wrong ones, and unknown names."""
+    """Parse the parameters of a request, and reject invalid values and unknown names."""
     known = {each.name: each for each in operation.parameters}
     if unknown := [name for name in raw_values if name not in known]:
         names = [*(["select"] if operation.has_selectors else []), *known]
@@ -164,7 +167,7 @@ def _parse_values(name: str, read: Callable[[Json], T], values: Sequence[Json]) 
 
 
 async def _reject_unknown_route(scope: Scope, _receive: Receive, _send: Send) -> NoReturn:
-    """Refuse a request that no operation answers, and suggest the method or path that the client may mean."""
+    """Reject a request that matches no route, and suggest a method or path that the client may mean."""
     method, path = scope["method"], scope["path"]
     if methods := [each.method for each in OPERATIONS if each.path == path]:
         there = " or ".join(methods)

@@ -1,4 +1,4 @@
-"""Runs a command in a subprocess, for listings that need gRPC or the validation library.
+"""Runs a `quaestor` command in a subprocess, for API responses that need gRPC or validation code.
 
 The process of the API is small, and must be able to fork: gRPC, once used, would hang what it forks.
 """
@@ -29,7 +29,7 @@ _ERRORS_BY_EXIT_CODE: dict[int, type[QuaestorError]] = {
 
 
 def run_json_command(directory: Path, *arguments: str) -> JsonObject:
-    """Run a command about a cluster, and return the document that it prints with `-o json`.
+    """Run a `quaestor` command on a cluster with `-o json`, and return its parsed output.
 
     Args:
         directory: the cluster's runtime directory.

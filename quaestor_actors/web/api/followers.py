@@ -1,4 +1,7 @@
-"""The new events of a cluster, for all clients together. Nothing runs while there is no client."""
+"""Reads a cluster's new events and remote output once for all streaming API clients.
+
+Nothing runs while there is no client.
+"""
 
 from __future__ import annotations
 
@@ -25,14 +28,17 @@ from quaestor_actors.util import bounded
 from quaestor_actors.web.api.received_events import ReceivedEvents
 
 MAX_KEPT_BATCHES = 200
-"""The number of batches kept for slow clients. A client that needs older ones reads them from the files."""
+"""The number of event batches kept in memory for slow clients.
+
+A client that needs older batches reads them from the files.
+"""
 MIN_READ_INTERVAL_S = 0.05
-"""The seconds between two reads of files that change all the time."""
+"""The minimum seconds between two reads of event files that change constantly."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EventBatch:
-    """Events that came at the same time."""
+    """A group of events that were read together."""
 
     events: Sequence[HostEvent]
     complete_until: Mapping[str, float]
@@ -40,15 +46,15 @@ class EventBatch:
 
 
 def open_cluster_events(directory: Path, selectors: Sequence[str]) -> ClusterEventReader:
-    """Return the events of the running cluster with this runtime directory."""
+    """Open a reader for the events of the running cluster with the given runtime directory."""
     return ClusterEventReader(require_log_directory(directory), open_host_records(directory), selectors)
 
 
 class EventFeed:
-    """Follows the events of all hosts."""
+    """The shared source of new events from all hosts for the API's streaming clients."""
 
     def __init__(self, directory: Path, changes: FileChangeDispatcher) -> None:
-        """Take the cluster's runtime directory, and the watch for files."""
+        """Create the feed for a cluster's runtime directory, using `changes` to watch the event files."""
         self._directory = directory
         self._file_changes = changes
         self._client_count = 0
@@ -57,13 +63,13 @@ class EventFeed:
         self._batches: deque[EventBatch] = deque(maxlen=MAX_KEPT_BATCHES)
         self._batch_added = asyncio.Event()
         self.next_batch_number = 0
-        """The number of the next batch."""
+        """The sequence number that the next batch of events will get."""
         self.received_events = ReceivedEvents({})
-        """The position of a client that has received all batches."""
+        """The record of received events that a fully caught-up client would have."""
 
     @asynccontextmanager
     async def subscribe(self) -> AsyncIterator[None]:
-        """Follow the events for one more client."""
+        """Register a client for the duration of the context, and start reading events if it is the first."""
         self._client_count += 1
         try:
             async with self._start_lock:
@@ -76,7 +82,9 @@ class EventFeed:
                 self._stop_following()
 
     async def wait_for_batches(self, number: int, timeout_s: float) -> list[EventBatch] | None:
-        """Wait for the batches from this number on. Return an empty list at the timeout, None if they were discarded.
+        """Wait for and return the event batches starting at the given sequence number.
+
+        Return an empty list on timeout, or None if the batches were already discarded.
 
         Raises:
             QuaestorError: the events cannot be followed.
@@ -144,26 +152,29 @@ class EventFeed:
             self._wake_clients()
 
     def _wake_clients(self) -> None:
-        """Wake all clients that wait now."""
+        """Wake all clients that are waiting for a new batch of events."""
         self._batch_added.set()
         self._batch_added = asyncio.Event()
 
 
 OutputPositions = Mapping[str, Mapping[str, OutputPosition]]
-"""The positions in the members' output, by host and member."""
+"""The read positions in the members' log output, by host and member."""
 
 
 class RemoteOutputPoller:
-    """Asks the other hosts for new lines, once for all clients."""
+    """The poller that fetches new output lines from the other hosts, shared by all API clients."""
 
     def __init__(self, directory: Path) -> None:
-        """Take the cluster's runtime directory."""
+        """Create the poller for the cluster with the given runtime directory."""
         self._directory = directory
         self._waiting_requests: list[tuple[OutputPositions, asyncio.Future[Mapping[str, OutputReply]]]] = []
         self._poll_task: asyncio.Task[None] | None = None
 
     async def fetch_output_after(self, positions: OutputPositions) -> Mapping[str, OutputReply]:
-        """Wait for the next poll, and return the other hosts' output after these positions, and maybe more."""
+        """Wait for the next poll, and return the other hosts' output after the given positions.
+
+        The result may also contain output that other clients asked for.
+        """
         answer: asyncio.Future[Mapping[str, OutputReply]] = asyncio.get_running_loop().create_future()
         self._waiting_requests.append((positions, answer))
         if self._poll_task is None:
@@ -191,7 +202,7 @@ class RemoteOutputPoller:
 
 
 def _merge_positions(merged: dict[str, dict[str, OutputPosition]], positions: OutputPositions) -> bool:
-    """Add positions to a request unless it has other positions for the same members; return whether they were added."""
+    """Add `positions` to `merged` unless they conflict for some member, and return whether they were added."""
     for host, members in positions.items():
         there = merged.get(host, {})
         if any(there.get(member, position) != position for member, position in members.items()):

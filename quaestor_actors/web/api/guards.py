@@ -1,4 +1,4 @@
-"""The checks of every request: the name of this server, the page that asks, the size of the body, the token."""
+"""The security checks on every HTTP request: Host header, origin, body size and token."""
 
 from __future__ import annotations
 
@@ -14,20 +14,23 @@ from quaestor_actors.core.access.api_access import ApiToken, find_matching_token
 from quaestor_actors.web.api.responses import build_json_response
 
 MAX_BODY_BYTES = 65_536
-"""The maximum size of a request's body. A body has only names of members and some numbers."""
+"""The maximum size of a request body. Bodies contain only member names and a few numbers."""
 _OWN_FETCH_SITES = frozenset({"same-origin", "none"})
 
 
 class RequestGuard:
-    """Refuses requests that a foreign web page may have sent through a browser, and bodies that are too large."""
+    """The ASGI middleware that rejects cross-site browser requests and oversized bodies."""
 
     def __init__(self, app: ASGIApp, host_names: Sequence[str]) -> None:
-        """Take the application, and the names by which clients may reach it; each IP address may be used, too."""
+        """Wrap an application, and allow the given host names in the Host header.
+
+        Any IP address is allowed too.
+        """
         self._app = app
         self._host_names = frozenset(each.lower() for each in host_names)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer a request, or refuse it."""
+        """Pass a request to the application, or reject it if a check fails."""
         if scope["type"] != "http":
             return
         headers = Headers(scope=scope)
@@ -69,7 +72,7 @@ class RequestGuard:
 
 
 def _limit_body_size(receive: Receive) -> Receive:
-    """Return a function that receives a body, and refuses one that turns out too large."""
+    """Wrap an ASGI `receive` function so that it rejects a body larger than `MAX_BODY_BYTES`."""
     received_bytes = 0
 
     async def receive_with_limit() -> Message:

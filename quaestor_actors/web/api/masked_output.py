@@ -1,4 +1,7 @@
-"""Masks the secrets of this host in the output that one client gets. Other hosts mask theirs before they send it."""
+"""Masks this host's secrets in the member output that is sent to an API client.
+
+Other hosts mask their secrets before they send their output.
+"""
 
 from __future__ import annotations
 
@@ -13,10 +16,13 @@ from quaestor_actors.operations.queries.output_of_hosts import OutputLines
 
 
 class OutputMasker:
-    """Masks secrets in output, and tracks for each member whether its next line continues a partial one."""
+    """The filter that masks secrets in members' output, even in lines that arrive in parts.
+
+    It tracks for each member whether its next line continues a partial one.
+    """
 
     def __init__(self, directory: Path, *, max_line_bytes: int, is_following: bool) -> None:
-        """Begin before the first line.
+        """Create a masker that has not seen any output yet.
 
         Args:
             directory: the cluster's runtime directory.

@@ -1,4 +1,4 @@
-"""The description of the API for other programs, in the form of OpenAPI 3.1.
+"""Serves the OpenAPI 3.1 description of the HTTP API.
 
 `web.api.openapi_generator` writes it, so the server only sends a file.
 """

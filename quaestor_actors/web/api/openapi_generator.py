@@ -1,4 +1,6 @@
-"""Writes openapi.json, from the API's operations and the schemas of their documents. The server never loads this.
+"""Generates openapi.json from the API's operations and their JSON schemas.
+
+The server never loads this module.
 
 In a checkout: `python -m quaestor_actors.web.api.openapi_generator docs/schemas`
 """

@@ -1,4 +1,7 @@
-"""The table entries that define the API: each yields a route, its checks, and a part of the OpenAPI document."""
+"""The types that declare the HTTP API's operations, parameters and results.
+
+Each operation yields a route, its checks, and a part of the OpenAPI document.
+"""
 
 from __future__ import annotations
 
@@ -20,14 +23,17 @@ JSON_MEDIA_TYPE = "application/json"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ApiParameter:
-    """A value that a client may send: in the query, or with POST also as a field of a JSON object."""
+    """The definition of one parameter of an API operation.
+
+    A client sends it in the query string or, with POST, also as a field of a JSON object.
+    """
 
     name: str
     description: str
     schema: JsonObject
-    """The JSON schema of the value."""
+    """The JSON schema of the parameter's value."""
     parse: Callable[[Json], object]
-    """The function that parses the value; it raises ValueError with the reason."""
+    """The function that parses the parameter's value, and raises ValueError if it is invalid."""
     default: Json = None
     is_list: bool = False
     """Whether the client may send the parameter several times."""
@@ -35,7 +41,10 @@ class ApiParameter:
 
 
 class ParameterValues(TypedDict, total=False):
-    """The parsed values or defaults of parameters, by name. A request has exactly those of its operation."""
+    """The parsed or default values of a request's parameters, by name.
+
+    A request has exactly the parameters of its operation.
+    """
 
     agent: str
     canary: str
@@ -57,56 +66,68 @@ class ParameterValues(TypedDict, total=False):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ApiRequest:
-    """A request whose token and values are valid."""
+    """An authenticated API request with its parsed parameters."""
 
     directory: Path
     """The cluster's runtime directory."""
     hosts: tuple[str, ...]
-    """The names of the cluster's hosts; one empty name on one machine."""
+    """The names of the cluster's hosts. A single-host cluster has one empty name."""
     token: ApiToken
     selectors: tuple[str, ...]
-    """The members or agents that the request names; empty: all. `web.api.rights` narrows a limited token's change."""
+    """The selectors of the members or agents that the request is about. Empty means all members.
+
+    For a change with a limited token, `web.api.rights` narrows them.
+    """
     values: ParameterValues
-    """The values of all other parameters, by name."""
+    """The values of the request's parameters other than `select`, by name."""
     headers: Mapping[str, str]
     """The request's headers, by case-insensitive name."""
     is_token_valid: Callable[[], bool]
-    """A function that returns whether the token still gives the same rights. A long response calls it repeatedly."""
+    """A function that checks whether the request's token is still valid with the same rights.
+
+    A long response calls it repeatedly.
+    """
     is_disconnected: Callable[[], Awaitable[bool]]
     """A function that returns whether the client has closed its connection."""
 
 
 @dataclass(frozen=True, slots=True)
 class ResumePoint:
-    """The end of a streamed message. A client that reconnects with this text gets what follows."""
+    """A marker that ends a streamed message and holds the id from which a client can resume.
+
+    A client that reconnects with this text gets what follows.
+    """
 
     text: str
 
 
 StreamChunk = str | ResumePoint
-"""Lines of JSON, or the end of the message that they make up; an empty text if there is nothing new."""
+"""One item of a streamed response: JSON lines, or the marker that ends their message.
+
+An empty string means that there is nothing new.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class StreamResult:
-    """A result that is sent chunk by chunk."""
+    """The result of an API operation that is streamed to the client in chunks."""
 
     chunks: AsyncGenerator[StreamChunk, None]
 
 
 HandlerResult: TypeAlias = "Mapping[str, object] | Response | StreamResult"
-"""A document, a JSON response, or a stream."""
+"""The result of an API handler: a JSON document, a ready response, or a stream."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ApiOperation:
-    """One kind of request."""
+    """The definition of one API endpoint: its method, path, parameters, permission and handler."""
 
     method: str
     path: str
     summary: str
     handler: Callable[[ApiRequest], HandlerResult | Awaitable[HandlerResult]]
-    """The function that answers a request; a QuaestorError becomes an error response.
+    """The function that handles a request. A QuaestorError that it raises becomes an error response.
 
     A plain function runs on a thread of its own, so it may block; a coroutine function runs on the server's loop.
     """
@@ -116,19 +137,25 @@ class ApiOperation:
     needs_selectors: bool = False
     """Whether the client must send `select`, so that an empty request does not stop everything."""
     names_agent: bool = False
-    """Whether the parameter `agent` names the one agent that the operation is about."""
+    """Whether the operation has a parameter `agent` that names the one agent it acts on."""
     parameters: Sequence[ApiParameter] = ()
     schema: str = ""
-    """The file in docs/schemas that describes the document, without its extension.
+    """The name of the response's JSON schema in docs/schemas, without the file extension.
 
     A limited token may use the operation only if `core.access.limited_answers` has a rule for that schema.
     """
     media_types: Sequence[str] = (JSON_MEDIA_TYPE,)
-    """The media types of the responses. All but JSON are streams: the schema describes each of their lines."""
+    """The media types that the response can have.
+
+    All but JSON are streams, and the schema describes each of their lines.
+    """
     statuses: Sequence[tuple[int, str]] = ((200, "The document."),)
-    """The HTTP status codes of answers with a document, and their meanings; those of errors are the same everywhere."""
+    """The HTTP status codes of the operation's regular responses, each with its description.
+
+    The status codes of errors are the same for all operations.
+    """
     is_cluster_independent: bool = False
-    """Whether the response is the same in every cluster, so that a limited token gets it unfiltered."""
+    """Whether the response is the same in every cluster, and so needs no filtering for limited tokens."""
 
 
 def parse_text(value: Json) -> str:

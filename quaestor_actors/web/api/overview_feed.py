@@ -1,4 +1,7 @@
-"""The overview of a cluster, kept up to date for all clients together. Nothing runs while there is no client."""
+"""Keeps the cluster overview up to date, shared by all API clients.
+
+Nothing runs while there is no client.
+"""
 
 from __future__ import annotations
 
@@ -26,24 +29,27 @@ if TYPE_CHECKING:
     from quaestor_actors.web.documents import OverviewHeaderFields, OverviewParts
 
 MIN_REQUEST_INTERVAL_S = 0.03
-"""The least time between two requests to a host. Changes within it come together."""
+"""The minimum seconds between two update requests to a host. Changes within that time are batched."""
 LINGER_S = 15.0
-"""The seconds for which the feed continues without clients: a page that is hidden or reloaded soon asks again."""
+"""The seconds that the overview feed keeps running after its last client has left.
+
+A page that is hidden or reloaded soon asks again.
+"""
 
 _snapshot_numbers = count()
 
 
 class OverviewSnapshot:
-    """The overview at one moment. Clients share the work of encoding it."""
+    """An immutable snapshot of the cluster overview, which caches its JSON diffs for all clients."""
 
     def __init__(self, document: OverviewParts) -> None:
-        """Take the document, which nothing changes afterwards."""
+        """Wrap an overview document, which must not be changed afterwards."""
         self.document = document
         self._number = next(_snapshot_numbers)
         self._encoded_diffs: dict[int, str] = {}
 
     def encode_diff_since(self, before: OverviewSnapshot, head: OverviewHeaderFields) -> str:
-        """Return the difference to an earlier snapshot as JSON, after the fields of `head`."""
+        """Return a JSON object with the fields of `head` and the changes since an earlier snapshot."""
         number = before._number
         if number not in self._encoded_diffs:
             found = {**head, **diff_overviews(before.document, self.document)}
@@ -52,15 +58,21 @@ class OverviewSnapshot:
 
 
 class OverviewFeed:
-    """Follows each host on a thread of its own, so a silent host delays no other."""
+    """The shared source of cluster overview snapshots for the API's clients.
+
+    It polls each host on its own thread, so an unresponsive host delays no other.
+    """
 
     def __init__(self, directory: Path, hosts: Sequence[str]) -> None:
-        """Take the cluster's runtime directory, and the names of its hosts; on one machine one empty name."""
+        """Create the feed for a cluster's runtime directory and host names.
+
+        A single-host cluster has one empty name.
+        """
         self._directory, self._hosts = directory, hosts
         self._own_host = ""
         self._client_count = 0
         self._stop_event: threading.Event | None = None
-        """The event that stops the current threads; None: there are none."""
+        """The event that stops the polling threads, or None if no threads are running."""
         self._linger_timer: asyncio.TimerHandle | None = None
         self._parts_by_host: dict[str, HostOverview] = {}
         self._snapshot: OverviewSnapshot | None = None
@@ -68,7 +80,7 @@ class OverviewFeed:
 
     @asynccontextmanager
     async def subscribe(self) -> AsyncIterator[None]:
-        """Follow the hosts for one more client.
+        """Register a client for the duration of the context, and start polling the hosts if needed.
 
         Raises:
             NotRunningError: the cluster has stopped.
@@ -86,7 +98,10 @@ class OverviewFeed:
                 self._linger_timer = asyncio.get_running_loop().call_later(LINGER_S, self._stop_following)
 
     async def wait_for_next_snapshot(self, previous: OverviewSnapshot | None) -> OverviewSnapshot:
-        """Wait for another snapshot than this one. There is one every few seconds, whether hosts answer or not."""
+        """Wait for and return a snapshot that is newer than `previous`.
+
+        There is a new one every few seconds, whether hosts answer or not.
+        """
         while self._snapshot is None or self._snapshot is previous:
             await self._snapshot_changed.wait()
         return self._snapshot

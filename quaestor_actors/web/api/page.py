@@ -1,4 +1,7 @@
-"""The files of the page, from `web/page`. They show nothing of a cluster, so they need no token."""
+"""Serves the static files of the web dashboard from `web/page`.
+
+They contain no data about a cluster, so they need no token.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ _CONTENT_SECURITY_POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
 )
-"""The policy under which a browser loads nothing foreign, turns no text into markup, and never frames the page."""
+"""The dashboard's Content-Security-Policy, which forbids foreign resources, HTML injection and framing."""
 _HEADERS = {
     "Content-Security-Policy": _CONTENT_SECURITY_POLICY,
     "Cross-Origin-Opener-Policy": "same-origin",
@@ -27,7 +30,7 @@ _HEADERS = {
 
 
 def build_page_routes() -> list[Route]:
-    """Return a route for each file."""
+    """Return a route for each static file of the web dashboard."""
     files = {Path(name): content for name, content in running_code.read_files("web/page").items()}
     return [_build_file_route(path, content) for path, content in files.items() if path.suffix in _MEDIA_TYPES]
 

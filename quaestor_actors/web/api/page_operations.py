@@ -1,4 +1,4 @@
-"""The operations that only the web page needs: the overview, and the last hour of a member."""
+"""The API operations for the web dashboard: the cluster overview and a member's usage history."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def _get_feed(directory: Path, hosts: tuple[str, ...]) -> OverviewFeed:
 
 
 async def handle_overview(api_request: ApiRequest) -> OverviewDocument | StreamResult:
-    """Return the whole cluster, or also send its changes as they come."""
+    """Return the cluster overview, or stream it with its changes if the client sets `follow`."""
     if api_request.values["follow"]:
         return StreamResult(_stream_overview(api_request))
     feed = _get_feed(api_request.directory, api_request.hosts)

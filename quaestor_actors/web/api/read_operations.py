@@ -1,4 +1,4 @@
-"""The operations that show something, and change nothing."""
+"""The read-only operations of the HTTP API."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 
 def handle_status(api_request: ApiRequest) -> Mapping[str, object]:
-    """Return the members and their states."""
+    """Handle `GET /v1/status` by returning the members and their states."""
     return resolve_document(
         fetch_status_listing(
             api_request.directory,
@@ -42,12 +42,15 @@ def handle_status(api_request: ApiRequest) -> Mapping[str, object]:
 
 
 def handle_top(api_request: ApiRequest) -> Mapping[str, object]:
-    """Return the members with their resource usage."""
+    """Handle `GET /v1/top` by returning the members with their resource usage."""
     return resolve_document(fetch_top_listing(api_request.directory, api_request.selectors))
 
 
 def handle_explain(api_request: ApiRequest) -> Mapping[str, object]:
-    """Return why something is in its state. Further explanations are in the first one."""
+    """Handle `GET /v1/explain` by returning why each selected subject is in its state.
+
+    The first explanation holds any further ones under `others`.
+    """
     subjects = resolve_running_selectors(api_request)
     if not subjects:
         found = list_problems(fetch_status_with_loads(api_request.directory))
@@ -62,12 +65,12 @@ def handle_explain(api_request: ApiRequest) -> Mapping[str, object]:
 
 
 def handle_hosts(api_request: ApiRequest) -> Mapping[str, object]:
-    """Return the hosts and their states."""
+    """Handle `GET /v1/hosts` by returning the hosts and their states."""
     return resolve_document(fetch_hosts_listing(api_request.directory))
 
 
 def handle_history(api_request: ApiRequest) -> Mapping[str, object]:
-    """Return the configurations that were in force, or one of them with its difference."""
+    """Handle `GET /v1/history` by returning the configuration history, or one entry with its diff."""
     number = api_request.values["number"]
     if number is not None:
         return run_json_command(api_request.directory, "history", str(number))
@@ -79,19 +82,19 @@ def handle_history(api_request: ApiRequest) -> Mapping[str, object]:
 
 
 def handle_registry(api_request: ApiRequest) -> Mapping[str, object]:
-    """Return the registered services, and whether they serve."""
+    """Handle `GET /v1/registry` by returning the registered services and, if requested, their health."""
     if not api_request.values["health"]:
         return resolve_document(build_registry_listing(fetch_registry_contents(api_request.directory), {}))
     return run_json_command(api_request.directory, "registry", "list")
 
 
 def handle_peers(api_request: ApiRequest) -> Mapping[str, object]:
-    """Return the groups of services."""
+    """Handle `GET /v1/peers` by returning the peer groups that local services have joined."""
     return resolve_document(fetch_peers_listing(api_request.values["group"]))
 
 
 def handle_xds(api_request: ApiRequest) -> Mapping[str, object]:
-    """Return the clients that get their services by xDS."""
+    """Handle `GET /v1/xds` by returning the xDS clients of the balancers."""
     return resolve_document(
         fetch_xds_listing(
             api_request.directory, fetch_cluster_status(api_request.directory), api_request.values["service"]

@@ -1,4 +1,6 @@
-"""The events that a client has received, as a text with which it resumes at any host, and after any restart.
+"""Tracks the events that a streaming client has received, so that it can resume without gaps.
+
+The record is a text, the resume token, which is valid at any host and after any restart.
 
 Events of different writers do not come in the order of their times, so the time of the last one is not enough. The text
 has, for each host, a time before which the client has got everything, and a digest of each later event that it has got.
@@ -16,23 +18,29 @@ from quaestor_actors.operations.views.events import HostEvent
 
 _DIGEST_BYTES = 6
 _MAX_DIGESTS = 500
-"""The maximum number of digests in a text, which must fit into a header.
+"""The maximum number of event digests in a resume token, which must fit into an HTTP header.
 
 If there are more events within some seconds, a client that reconnects may get some of them twice, and misses none.
 """
 
 
 class ReceivedEvents:
-    """The events that one client has got."""
+    """The record of which events one streaming client has already received."""
 
     def __init__(self, since: Mapping[str, float], digests: Iterable[bytes] = ()) -> None:
-        """Take a time for each host, in seconds since the epoch, and the digests of later events."""
+        """Create the record from a time per host up to which all events were received, and later digests.
+
+        The times are in seconds since the epoch. The digests are those of events received after these times.
+        """
         self.since = dict(since)
         self._events_by_digest: dict[bytes, tuple[str, float]] = dict.fromkeys(digests, ("", math.inf))
-        """The host and time of each event that may come again, by its digest. They are unknown for a parsed digest."""
+        """The host and time of each received event that may be read again, by the event's digest.
+
+        Both are unknown for a digest that was parsed from a resume token.
+        """
 
     def copy(self) -> ReceivedEvents:
-        """Return a copy, for another client."""
+        """Return an independent copy of this record for another client."""
         found = ReceivedEvents(self.since)
         found._events_by_digest |= self._events_by_digest
         return found
@@ -47,32 +55,38 @@ class ReceivedEvents:
         return new
 
     def record_all(self, events: list[HostEvent]) -> list[HostEvent]:
-        """Record events that the client gets in any case, and return them all."""
+        """Record events as received, and return all of them without filtering out duplicates."""
         self.add_new(events)
         return events
 
     def add_missed(self, events: Iterable[HostEvent]) -> list[HostEvent]:
-        """Record past events, and return those that the client has missed. It may have got the first ones long ago."""
+        """Record past events as received, and return those that the client missed while it was away.
+
+        The client may have received the first ones long ago.
+        """
         return self.add_new(
             host_event for host_event in events if host_event.event.at >= self.since.get(host_event.host, 0.0)
         )
 
     def forget_before(self, since: Mapping[str, float]) -> None:
-        """Forget events that cannot come again, because all events before these times have arrived."""
+        """Forget the events before the given time of each host.
+
+        They cannot come again, because all events before these times have arrived.
+        """
         self.since |= since
         self._events_by_digest = {
             each: (host, at) for each, (host, at) in self._events_by_digest.items() if at >= self.since.get(host, 0.0)
         }
 
     def to_text(self) -> str:
-        """Return the text that `parse_received_events` reads."""
+        """Serialize this record as a resume token that `parse_received_events` can read."""
         digests = b"".join(list(self._events_by_digest)[-_MAX_DIGESTS:])
         since = {host: round(at, 3) for host, at in self.since.items()}
         return json.dumps({"since": since, "got": b64encode(digests).decode()}, separators=(",", ":"))
 
 
 def parse_received_events(text: str) -> ReceivedEvents:
-    """Parse the text that says which events a client has received.
+    """Parse a client's resume token into the record of the events that it has received.
 
     Raises:
         ValueError: the text was not written by `ReceivedEvents.to_text`.

@@ -1,4 +1,4 @@
-"""JSON responses. Clients that send the same request at the same time share one response."""
+"""Builds JSON responses, and lets identical concurrent requests share one response."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from quaestor_actors.web.api.operations import JSON_MEDIA_TYPE, ApiRequest
 
 
 class DocumentResponse(Response):
-    """An answer that keeps its document, so that the rights of a token can be applied to it."""
+    """A JSON response that keeps its unencoded document, so that it can be filtered for a limited token."""
 
     def __init__(self, document: Mapping[str, object], status: int, headers: Mapping[str, str] | None) -> None:
-        """Encode the document."""
+        """Encode a document as the JSON body of the response."""
         # With an indentation, Python's own encoder would write it, which takes four times as long.
         super().__init__(
             json.dumps(document, separators=(",", ":")) + "\n", status, headers, media_type=JSON_MEDIA_TYPE
@@ -33,7 +33,10 @@ def build_json_response(
     *,
     remarks: Sequence[str] = (),
 ) -> Response:
-    """Return a JSON response with a document, and with the remarks that a command would print along with it."""
+    """Return a JSON response for a document, with any remarks added under the key `remarks`.
+
+    The remarks are those that a command would print along with the document.
+    """
     return DocumentResponse({**document, "remarks": remarks} if remarks else document, status, headers)
 
 
@@ -42,14 +45,14 @@ def coalesce_requests(
 ) -> Callable[[ApiRequest], Awaitable[Response]]:
     """Wrap a handler so that identical concurrent requests share one response.
 
-    An answer is never older than the question: a client that comes while one is being made gets the next one. So a
+    A response is never older than its request: a client that comes while one is being made gets the next one. So a
     client that has changed the cluster sees the change.
 
     Args:
         answer: returns the document for a request; it may block.
     """
     pending_responses: dict[Hashable, asyncio.Future[Response]] = {}
-    """The responses whose computation has not begun, by the request's key."""
+    """The queued responses whose computation has not started yet, by the key of their request."""
     locks: WeakValueDictionary[Hashable, asyncio.Lock] = WeakValueDictionary()
 
     async def build_response(api_request: ApiRequest, request_key: Hashable) -> Response:

@@ -1,4 +1,4 @@
-"""The rights of a token that is limited to some agents: the requests it may send, and the filter for its answers."""
+"""Authorizes the requests and filters the responses of API tokens that are limited to some agents."""
 
 from __future__ import annotations
 
@@ -29,7 +29,9 @@ from quaestor_actors.web.api.responses import DocumentResponse, build_json_respo
 def check_token_rights(
     operation: ApiOperation, token: ApiToken, selectors: Sequence[str], hosts: Sequence[str]
 ) -> None:
-    """Refuse a request that a limited token may not send. The refusal does not depend on the agents that exist.
+    """Reject a request that its token is not allowed to send because it is limited to other agents.
+
+    The rejection does not depend on which agents exist.
 
     Args:
         operation: the requested operation.
@@ -49,7 +51,9 @@ def check_token_rights(
 
 
 def resolve_running_selectors(api_request: ApiRequest) -> tuple[str, ...]:
-    """Return the selectors of a request, with the token's agents that have members in place of `all` or none.
+    """Return a request's selectors, with `all` narrowed to the token's agents that have members.
+
+    A request without selectors is treated like `all`.
 
     Raises:
         ConflictError: no agent of the token has a member.
@@ -67,7 +71,9 @@ def resolve_running_selectors(api_request: ApiRequest) -> tuple[str, ...]:
 
 
 def resolve_recorded_selectors(api_request: ApiRequest) -> tuple[str, ...]:
-    """Return the selectors of a request, with all of the token's agents in place of `all` or none.
+    """Return the selectors for reading logs or events, with `all` narrowed to the token's agents.
+
+    A request without selectors is treated like `all`.
 
     So `lines` counts only their records, and the records of others are not read in vain.
     """
@@ -86,7 +92,7 @@ async def filter_response(api_request: ApiRequest, schema: str, answer: StreamRe
 async def filter_response(
     api_request: ApiRequest, schema: str, answer: Response | StreamResult
 ) -> Response | StreamResult:
-    """Return the part of an answer that the token may see.
+    """Filter a response down to the parts that the request's token may see.
 
     Raises:
         HTTPException: it may see nothing of it.
@@ -124,7 +130,10 @@ def _get_name_cache(_directory: Path) -> set[str]:
 
 
 def _collect_names(directory: Path) -> frozenset[str]:
-    """Return the names of all agents and of users' actors, also of removed ones: old events may name them."""
+    """Return the names of all agents and user-defined actors, including removed ones.
+
+    Old events may name the removed ones.
+    """
     names = _get_name_cache(directory)
     # Events and logs are served while the root is being replaced. No agent can be added meanwhile.
     with suppress(NotRunningError):

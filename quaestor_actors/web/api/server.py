@@ -1,4 +1,4 @@
-"""The server of the API: its port, its certificate and its tokens."""
+"""The HTTP server of the API, which manages its port, TLS certificate and tokens."""
 
 from __future__ import annotations
 
@@ -42,15 +42,15 @@ MAX_CLIENTS = 500
 BACKLOG = 128
 """The number of connections that may wait to be accepted."""
 REQUEST_TIMEOUT_S = 20.0
-"""The time in which a whole request must arrive."""
+"""The seconds within which a client must send its complete request."""
 SEND_TIMEOUT_MS = 60_000
-"""The milliseconds after which a client that reads nothing counts as gone, or hanging."""
+"""The milliseconds after which a connection is closed if its client reads nothing."""
 
 _log = logging.getLogger("api")
 
 
 class ApiServer:
-    """Answers programs over HTTP. Its coroutines run on the loop."""
+    """The HTTP server of the API. Its coroutines run on the actor's event loop thread."""
 
     def __init__(self, start: StartApi, *, ask: RootSender) -> None:
         """Prepare the server, without listening yet.
@@ -67,14 +67,17 @@ class ApiServer:
         )
         self._tokens: tuple[ApiToken, ...] = ()
         self._tokens_file_signature: FileSignature = ("", 0, 0, 0, 0, 0)
-        """The signature of the token file when it was last read. At first, a value that no file has."""
+        """The signature of the token file when it was last read, used to detect changes.
+
+        The initial value matches no file.
+        """
         set_root_sender(ask)
         names = ("localhost", socket.gethostname(), spec.host, *spec.host_names)
         self._app = build_application(start, tokens=self._load_valid_tokens, host_names=names)
         self._server: _UvicornServer | None = None
 
     async def start(self) -> None:
-        """Listen.
+        """Open the port and start serving HTTP requests.
 
         Raises:
             ConflictError: another process uses the port; the message names it.
@@ -108,16 +111,22 @@ class ApiServer:
         self._server.start_serving()
 
     async def stop(self) -> None:
-        """Answer no more requests."""
+        """Stop serving HTTP requests."""
         if self._server is not None:
             await self._server.stop_serving()
 
     async def collect_host_facts(self) -> HostFacts:
-        """Return the facts about this host that its tree does not know."""
+        """Collect this host's warnings and peer groups on a worker thread.
+
+        The supervision tree does not know them.
+        """
         return await run_in_threadpool(collect_host_facts, self._directory)
 
     def _load_valid_tokens(self) -> tuple[ApiToken, ...]:
-        """Return the tokens, and read their file again after it has changed. An unusable file grants no access."""
+        """Return the valid API tokens, and read the token file again if it has changed.
+
+        An unusable file grants no access.
+        """
         if self._spec.tokens_file is None:
             return (self._own_token,)
         path = Path(self._spec.tokens_file)
@@ -135,7 +144,10 @@ class ApiServer:
 
 
 def _handle_loop_exception(crash_handler: Any, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-    """Log the failure of a connection. Otherwise a client could end this process, and the streams of all others."""
+    """Log an error of a client connection, and pass errors of tasks and futures to the crash handler.
+
+    Otherwise a client could end this process, and the streams of all others.
+    """
     if "future" in context or "task" in context:
         crash_handler(loop, context)
     else:
@@ -143,7 +155,7 @@ def _handle_loop_exception(crash_handler: Any, loop: asyncio.AbstractEventLoop, 
 
 
 class _LimitedHttpProtocol(H11Protocol):
-    """Uvicorn's HTTP protocol with limits on the number of clients, and on the time in which a request must arrive."""
+    """Uvicorn's HTTP protocol with a limit on the number of clients and a timeout for requests."""
 
     _deadline: asyncio.TimerHandle | None = None
 
@@ -175,7 +187,7 @@ class _LimitedHttpProtocol(H11Protocol):
 
 
 class _UvicornServer(uvicorn.Server):
-    """Uvicorn's server, without polling the clock ten times a second."""
+    """A Uvicorn server that waits for a stop event instead of waking up ten times a second."""
 
     def __init__(self, config: uvicorn.Config, sockets: list[socket.socket]) -> None:
         super().__init__(config)

@@ -1,4 +1,4 @@
-"""The operations that send events and output: once, or as they come."""
+"""The API operations that return or stream events and member output."""
 
 from __future__ import annotations
 
@@ -57,21 +57,27 @@ if TYPE_CHECKING:
     from quaestor_actors.web.documents import LogRemarkDocument
 
 KEEP_ALIVE_S = 15.0
-"""The longest silence of a stream, in seconds, because proxies close silent connections."""
+"""The seconds of silence after which a stream sends a keep-alive, since proxies close idle connections."""
 MAX_EVENTS = 5_000
 """The maximum number of events in one response."""
 MAX_LINE_BYTES = 1 << 18
-"""The length in bytes above which a line is sent in parts."""
+"""The length in bytes above which a line of a member's output is sent in parts."""
 _MAX_RESUME_POINT_BYTES = 1 << 20
 """The maximum size of the resume point that a client sends, after decompression."""
 _CHUNK_CHARS = 65536
-"""The number of characters collected for one chunk. A chunk for each line would take most of the time."""
+"""The number of characters of output that are collected before a chunk is sent.
+
+A chunk for each line would take most of the time.
+"""
 _BROWSER_RETRY_MS = 1000
-"""The milliseconds after which a browser reconnects, instead of its default of some seconds."""
+"""The milliseconds after which a browser reconnects to a broken event stream.
+
+Its default is some seconds.
+"""
 _NDJSON_MEDIA_TYPE, _SSE_MEDIA_TYPE = "application/x-ndjson", "text/event-stream"
 STREAM_MEDIA_TYPES = (_NDJSON_MEDIA_TYPE, _SSE_MEDIA_TYPE)
 _HEADERS = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
-"""The headers of a stream.
+"""The HTTP headers of every streamed response.
 
 The second one keeps nginx from buffering it: https://nginx.org/en/docs/http/ngx_http_proxy_module.html
 """
@@ -170,7 +176,7 @@ def _encode_newest_events(
 
 
 def _encode_events(found: Iterable[HostEvent], cluster: str, remarks: Iterable[str] = ()) -> str:
-    """Return a document for each event, like `quaestor events --follow -o json`."""
+    """Encode each event as a line of JSON, like `quaestor events --follow -o json`."""
     documents = [dict(resolve_document(build_host_events_listing([one], cluster=cluster))) for one in found]
     if remarks:
         documents.insert(
@@ -275,7 +281,7 @@ def _encode_remarks(remarks: Iterable[str]) -> str:
 
 
 def _encode_output_chunks(found: Iterable[OutputLines]) -> Iterator[str]:
-    """Yield lines of JSON in chunks of a sensible size."""
+    """Encode members' output as JSON lines, and yield them in chunks of about `_CHUNK_CHARS` characters."""
     ready: list[str] = []
     length = 0
     for lines in found:
@@ -288,7 +294,10 @@ def _encode_output_chunks(found: Iterable[OutputLines]) -> Iterator[str]:
 
 
 def _encode_positions(positions: Mapping[str, OutputPosition]) -> str:
-    """Return positions as a text that `_decode_positions` reads. Those of a thousand members must fit into a header."""
+    """Encode the members' read positions as a compressed resume token for `_decode_positions`.
+
+    The positions of a thousand members must fit into a header.
+    """
     found = {
         # A client that reconnects gets an unfinished line from its beginning.
         member: [max(0, each.offset - len(each.rest)), each.rotated, each.rotated_end]
@@ -330,7 +339,7 @@ def _parse_period(api_request: ApiRequest) -> Period:
 
 
 def _parse_resume_point(api_request: ApiRequest, read: Callable[[str], T]) -> T | None:
-    """Return the position at which a reconnecting client resumes; None: the client is new."""
+    """Parse the Last-Event-ID header of a reconnecting client, or return None for a new client."""
     text = api_request.headers.get("Last-Event-ID")
     if not text or not api_request.values["follow"]:
         return None
@@ -341,7 +350,7 @@ def _parse_resume_point(api_request: ApiRequest, read: Callable[[str], T]) -> T 
 
 
 async def send_stream(api_request: ApiRequest, stream: StreamResult) -> Response:
-    """Send a stream in the form that the client wants.
+    """Return a streaming response as server-sent events or JSON lines, whichever the client accepts.
 
     Raises:
         QuaestorError: the stream fails before its first chunk.
@@ -389,7 +398,10 @@ async def _prepend_chunk(first: StreamChunk, chunks: AsyncIterator[StreamChunk])
 
 
 def _format_server_sent_event(chunk: StreamChunk) -> str:
-    """Return a part of a server-sent event, which an empty line ends."""
+    """Format a stream chunk as the `data:` or `id:` lines of a server-sent event.
+
+    An empty line ends the event.
+    """
     if isinstance(chunk, ResumePoint):
         return f"id: {chunk.text}\n\n"
     return "".join([f"data: {line}\n" for line in chunk.splitlines()])

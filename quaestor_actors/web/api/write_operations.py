@@ -1,4 +1,4 @@
-"""The operations that change a cluster. A response can wait until the change is complete."""
+"""The API operations that change a cluster. A response can wait until the change is complete."""
 
 from __future__ import annotations
 
@@ -59,8 +59,11 @@ if TYPE_CHECKING:
     from quaestor_actors.web.documents import ChangeDocument, ErrorDocument, GoalDocument
 
 HTTP_REACHED, HTTP_UNDER_WAY, HTTP_TIMED_OUT, HTTP_FAILED = 200, 202, 417, 424
-"""The status codes of a change. Programs such as curl repeat a request after 408 and most codes from 500 on: members
-would restart twice, and a rollback would go back to where it came from."""
+"""The HTTP status codes for the outcomes of a request that changes the cluster.
+
+Programs such as curl repeat a request after 408 and most codes from 500 on: members would restart twice, and a rollback
+would go back to where it came from.
+"""
 
 MAX_WAIT_S = 86_400.0
 
@@ -69,7 +72,7 @@ MAX_WAIT_S = 86_400.0
 
 
 async def _run_change_and_respond(api_request: ApiRequest, begin_change: Callable[[], RequestedChange]) -> Response:
-    """Make a change, and respond when it is complete, has failed, or the client waits no longer."""
+    """Start a change, and respond when it is complete, has failed, or the client's wait has ended."""
     with collect_remarks() as remarks:
         return _build_change_response(api_request, [await _run_change(api_request, begin_change)], remarks)
 
@@ -87,7 +90,10 @@ async def _run_change(api_request: ApiRequest, begin_change: Callable[[], Reques
 
 
 async def _wait_for_change(api_request: ApiRequest, change: RequestedChange) -> ChangeOutcome:
-    """Wait until a change is over, the wait times out, or the client has gone. The cluster continues in any case."""
+    """Wait until a change is complete or has failed, the wait times out, or the client disconnects.
+
+    The cluster continues the change in any case.
+    """
     deadline, delay_s = time.monotonic() + api_request.values["wait"], FIRST_POLL_INTERVAL_S
     has_others = change.names_hosts
     hosts = await run_in_threadpool(_fetch_hosts, api_request.directory, has_others)
@@ -106,11 +112,14 @@ async def _wait_for_change(api_request: ApiRequest, change: RequestedChange) -> 
 
 
 _pending_polls: dict[tuple[Path, bool], asyncio.Task[Mapping[str, HostView]]] = {}
-"""The next poll of each cluster, shared by all clients that wait for it."""
+"""The scheduled poll of each cluster's hosts, shared by all clients that wait for a change."""
 
 
 async def _await_next_poll(directory: Path, *, has_others: bool) -> Mapping[str, HostView]:
-    """Return the hosts as the next poll finds them. Clients that wait at the same time share the answer."""
+    """Wait for the next poll of the hosts' status, and return its result.
+
+    Clients that wait at the same time share the poll.
+    """
 
     async def poll_hosts() -> Mapping[str, HostView]:
         await asyncio.sleep(POLL_INTERVAL_S)
@@ -218,7 +227,10 @@ async def handle_scale(api_request: ApiRequest) -> Response:
 
 
 def handle_plan(api_request: ApiRequest) -> Mapping[str, object]:
-    """Return what the configuration files or a rollback would change, and change nothing."""
+    """Return the plan of what applying the configuration files or a rollback would change.
+
+    Nothing is changed.
+    """
     goes_back = api_request.values["rollback"]
     if api_request.values["number"] is not None and not goes_back:
         raise HTTPException(400, "number is for the plan of a rollback: add rollback=true")
@@ -235,7 +247,7 @@ def handle_plan(api_request: ApiRequest) -> Mapping[str, object]:
 
 
 async def handle_apply(api_request: ApiRequest) -> Response:
-    """Have the cluster read its configuration files again."""
+    """Make the cluster read its configuration files again and apply them."""
     canary = api_request.values["canary"]
     if canary and api_request.values["hosts"]:
         raise HTTPException(400, "hosts takes one host after the other: leave out canary")
@@ -261,7 +273,7 @@ def _build_rollback_request(api_request: ApiRequest) -> ConfigurationRequest:
 
 
 def _build_rollout(api_request: ApiRequest, request: ConfigurationRequest) -> HostRollout:
-    """Return a rollout to the hosts that a client has named, or to this host."""
+    """Return the rollout of a configuration to the hosts that the request names, or to this host."""
     if not (named := api_request.values["hosts"]):
         return HostRollout(directory=api_request.directory, request=request)
     rollout = begin_host_rollout(api_request.directory, ",".join(named), request)
@@ -271,7 +283,7 @@ def _build_rollout(api_request: ApiRequest, request: ConfigurationRequest) -> Ho
 
 
 async def _change_configuration(api_request: ApiRequest, command: str, request: ConfigurationRequest) -> Response:
-    """Change one host after the other, until one has failed."""
+    """Apply a configuration to one host after another, and stop at the first failure."""
     if api_request.values["hosts"] and not api_request.values["wait"]:
         raise HTTPException(400, "hosts takes one host after the other: say with wait how long each may take")
     request, digest = replace(request, by=api_request.token.name), api_request.values["digest"]

@@ -1,4 +1,7 @@
-"""`quaestor_actors.worker` for asyncio servers. `ServiceLoad` and `CancellableRequests` serve both kinds of servers."""
+"""The asyncio version of the server library `quaestor_actors.worker`.
+
+`ServiceLoad` and `CancellableRequests` serve both kinds of servers.
+"""
 
 from quaestor_actors.worker.aio.counting import CountRequests
 from quaestor_actors.worker.aio.reporter import LoadReporter

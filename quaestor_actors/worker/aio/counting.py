@@ -25,7 +25,10 @@ class CountRequests(grpc.aio.ServerInterceptor):
     """
 
     def __init__(self, load: ServiceLoad, methods: Collection[str] | None = None) -> None:
-        """Count the requests of these methods in a load; see `CountedMethods` for `methods` and its default."""
+        """Store the load in which the requests of the given methods are counted.
+
+        See `CountedMethods` for `methods` and its default.
+        """
         self._load = load
         self._trailer = OrcaTrailer(load)
         self._methods = CountedMethods(methods)

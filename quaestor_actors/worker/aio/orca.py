@@ -1,4 +1,4 @@
-"""ORCA for asyncio servers: the load in the trailing metadata of each response, and out of band."""
+"""ORCA load reports for asyncio servers, in the trailers of responses and as a separate stream."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from quaestor_actors.worker.results import CallResult
 
 
 class _LoadReportingContext:
-    """The context of a call whose response carries the load.
+    """Wraps a call's gRPC context to count its outcome and add the ORCA load report to its trailers.
 
     gRPC sends the response of an aborted call at once, so this replaces the methods that matter. The context of a
     method that runs on a thread cannot tell its code and its metadata, so they are kept here.
@@ -72,7 +72,7 @@ class _LoadReportingContext:
 def wrap_with_load_report(
     handler: grpc.RpcMethodHandler[Any, Any], load: ServiceLoad, trailer: OrcaTrailer
 ) -> grpc.RpcMethodHandler[Any, Any]:
-    """Return a handler for the same method whose responses carry the load."""
+    """Wrap a gRPC method handler so that its responses have the ORCA load report in their trailers."""
     behaviour = get_behaviour(handler)
 
     async def answer(request: Any, context: Any) -> Any:
@@ -105,7 +105,7 @@ def wrap_with_load_report(
 
 
 async def watch_orca(loads: Collection[ServiceLoad], request: orca_pb2.OrcaLoadReportRequest, context: Any) -> None:
-    """Report these loads out of band, until the client leaves."""
+    """Stream ORCA reports of the given loads to a client until it disconnects."""
     while True:
         await context.write(build_orca_report(loads))
         await asyncio.sleep(parse_report_interval(request))

@@ -25,12 +25,12 @@ Context = grpc.aio.ServicerContext[load_reporting_pb2.LoadReportRequest, load_re
 
 
 class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
-    """Reports the load of each service, like its namesake for synchronous servers."""
+    """The gRPC service that reports the load of each service to balancers, for asyncio servers."""
 
     def __init__(
         self, loads: Mapping[str, ServiceLoad], *, scope: str = "", keep_alive_s: float = KEEP_ALIVE_S
     ) -> None:
-        """Report these loads.
+        """Store the loads to report.
 
         Args:
             loads: By service name; read at every call.
@@ -82,7 +82,7 @@ class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
 
 
 class ThreadsafeEvent:
-    """Wakes the event loop after changes on any thread, once for several changes."""
+    """An asyncio event that any thread may set. Several calls of `set` wake the loop only once."""
 
     def __init__(self) -> None:
         """Create an event for the running event loop."""
@@ -91,7 +91,7 @@ class ThreadsafeEvent:
         self._is_set = False
 
     def set(self) -> None:
-        """Announce a change, from any thread; no effect if the loop has ended."""
+        """Set the event from any thread. This has no effect if the event loop has ended."""
         if self._is_set:
             return
         self._is_set = True
@@ -99,12 +99,12 @@ class ThreadsafeEvent:
             self._loop.call_soon_threadsafe(self._loop_event.set)
 
     def clear(self) -> None:
-        """Clear the announcement. Call this before reading the changed value, so that no change is missed."""
+        """Clear the event. Call this before reading the changed value, so that no change is missed."""
         self._loop_event.clear()
         self._is_set = False
 
     async def wait(self, timeout_s: float) -> bool:
-        """Wait for an announcement; return False after the timeout."""
+        """Wait until the event is set, and return False on timeout."""
         try:
             async with asyncio.timeout(timeout_s):
                 return await self._loop_event.wait()

@@ -1,4 +1,7 @@
-"""The asyncio gRPC server of a balanced service: health, load, reflection, and graceful shutdown."""
+"""An asyncio gRPC server for a balanced service, with health checks, load reports and graceful shutdown.
+
+It also offers reflection.
+"""
 
 from __future__ import annotations
 
@@ -43,7 +46,9 @@ Status = health_pb2.HealthCheckResponse.ServingStatus
 
 
 class WorkerServer:
-    """An asyncio gRPC server whose services are watched and balanced. Call all methods on its event loop.
+    """An asyncio gRPC server that reports its health and load to the cluster and its balancers.
+
+    Call all methods on its event loop.
 
     Example:
         load = ServiceLoad(request_capacity=100)
@@ -135,7 +140,7 @@ class WorkerServer:
         )
 
     def set_serving(self, *, is_serving: bool, service_name: str | None = None) -> None:
-        """Set the health of one service; None: of all services and the whole server."""
+        """Set the health status of one service, or of all services and the whole server if none is named."""
         for name in self._health_service_names if service_name is None else (service_name,):
             self.health.set(name, Status.SERVING if is_serving else Status.NOT_SERVING)
 
@@ -187,14 +192,19 @@ class WorkerServer:
 
 
 class AdmissionInterceptor(grpc.aio.ServerInterceptor):
-    """Refuses new requests while the server ends or is full, except for health and load. Must be the first interceptor.
+    """Refuses new requests while the server is shutting down or at its concurrency limit.
+
+    Health and load calls are exempt. This must be the first interceptor.
 
     gRPC's own `stop` is not enough. It answers calls that have just arrived with CANCELLED, which clients do not retry
     at another location, or not at all. gRPC's own limit would count the streams of watchers, and refuse health checks.
     """
 
     def __init__(self, *, limit: int | None, counters: Sequence[CountRequests]) -> None:
-        """Accept `limit` requests at the same time; None: any number. The counters count further ones as failed."""
+        """Store the limit on concurrent requests, where None means no limit.
+
+        The counters count the requests beyond the limit as failed.
+        """
         self._limit = math.inf if limit is None else limit
         self._counters = counters
         self._is_accepting = True
@@ -206,7 +216,7 @@ class AdmissionInterceptor(grpc.aio.ServerInterceptor):
         self._is_accepting = False
 
     async def wait_until_finished(self, timeout_s: float) -> bool:
-        """Wait until all requests are done and their responses sent; return False after the timeout."""
+        """Wait until all requests are done and their responses sent, and return False on timeout."""
         if self._running_tasks:
             await asyncio.wait(self._running_tasks, timeout=timeout_s)
         return not self._running_tasks
@@ -246,20 +256,20 @@ def _build_refusal_handler(code: grpc.StatusCode, reason: str) -> grpc.RpcMethod
 
 
 class HealthServicer(health_pb2_grpc.HealthServicer):  # type: ignore[misc] # grpc_health has no types
-    """The standard health service. Call all methods on the server's event loop.
+    """The standard gRPC health service. Call all methods on the server's event loop.
 
     The servicer of grpc_health holds a lock while it writes to a watcher. So one watcher that does not read would block
     all others, and keep the server from reporting NOT_SERVING.
     """
 
     def __init__(self) -> None:
-        """Start without services."""
+        """Create a health service that knows no services yet."""
         self._statuses: dict[str, int] = {}
         self._watchers: defaultdict[str, set[asyncio.Event]] = defaultdict(set)
         self._is_ending = False
 
     def set(self, service: str, status: int) -> None:
-        """Set the status of a service; no effect after `enter_graceful_shutdown`."""
+        """Set the health status of a service. This has no effect after `enter_graceful_shutdown`."""
         if self._is_ending:
             return
         self._statuses[service] = status
@@ -275,7 +285,7 @@ class HealthServicer(health_pb2_grpc.HealthServicer):  # type: ignore[misc] # gr
     async def Check(  # noqa: N802 - the protocol's name
         self, request: health_pb2.HealthCheckRequest, context: grpc.aio.ServicerContext[object, object]
     ) -> health_pb2.HealthCheckResponse:
-        """Return the status of a service; NOT_FOUND if the name is unknown."""
+        """Return the health status of a service, or abort with NOT_FOUND if the name is unknown."""
         status = self._statuses.get(request.service)
         if status is None:
             await context.abort(grpc.StatusCode.NOT_FOUND)
@@ -305,10 +315,13 @@ class HealthServicer(health_pb2_grpc.HealthServicer):  # type: ignore[misc] # gr
 
 
 class ProcessAdministration(process_admin_pb2_grpc.ProcessAdministrationGrpcServicer):
-    """The gRPC service that cancels running requests; it ignores the password, like the synchronous one."""
+    """The gRPC service that cancels running requests, for an asyncio server.
+
+    Like the synchronous one, it ignores the protocol's password.
+    """
 
     def __init__(self, requests: CancellableRequests) -> None:
-        """Offer these requests for cancellation."""
+        """Store the registry of the requests that this service can cancel."""
         self._requests = requests
 
     async def Cancel(  # noqa: N802 - the protocol's name

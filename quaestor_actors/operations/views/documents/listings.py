@@ -1,4 +1,4 @@
-"""The documents of the commands other than `status`, `top`, `hosts` and `peers`."""
+"""The types of the JSON output of all commands except `status`, `top`, `hosts` and `peers`."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from quaestor_actors.util.json_types import Json
 
 
 class EventDocument(TypedDict):
-    """One event, from its `Event`."""
+    """The JSON form of an `Event`."""
 
     at: str
     kind: str
@@ -37,24 +37,24 @@ class EventDocument(TypedDict):
 
 
 class HostEventDocument(EventDocument, HostField):
-    """One event with its host."""
+    """The JSON form of an event together with the name of its host."""
 
 
 class EventsDocument(ClusterFields):
-    """The document of `quaestor events`."""
+    """The JSON output of `quaestor events`."""
 
     events: Sequence[HostEventDocument]
 
 
 class LogLineFields(TypedDict):
-    """The fields before the text in a line of `quaestor logs`."""
+    """The JSON fields that precede the text in each line of `quaestor logs`."""
 
     time: str | None
     member: str
 
 
 class RejectionDocument(TypedDict):
-    """A resource that an xDS client rejects, from its `RejectionView`."""
+    """The JSON form of a resource that an xDS client rejects. See `RejectionView`."""
 
     kind: str
     resource: str
@@ -62,7 +62,7 @@ class RejectionDocument(TypedDict):
 
 
 class XdsClientDocument(HostField, SinceFields):
-    """One client of the xDS control plane."""
+    """The JSON form of one client of the xDS control plane."""
 
     address: str
     state: str
@@ -77,14 +77,14 @@ class XdsClientDocument(HostField, SinceFields):
 
 
 class XdsDocument(ClusterFields):
-    """The document of `quaestor xds`."""
+    """The JSON output of `quaestor xds`."""
 
     addresses: Sequence[str]
     clients: Sequence[XdsClientDocument]
 
 
 class ErrorRateFields(TypedDict):
-    """The failed calls of a member or a location, and its ejection."""
+    """The JSON fields for the error rate of a member or location, and for its ejection."""
 
     error_rate: float | None
     ejected_at: str | None
@@ -92,19 +92,22 @@ class ErrorRateFields(TypedDict):
 
 
 class LocationErrorsDocument(ErrorRateFields):
-    """The failed calls of one location of a service."""
+    """The JSON form of the error rate of one location of a service."""
 
     address: str
 
 
 class HostAnswerFields(HostField, total=False):
-    """The host of a subject, and whether it has answered; missing if the cluster has a single host."""
+    """The JSON fields that name the explained item's host and say whether that host answers.
+
+    They are missing if the cluster has a single host.
+    """
 
     is_current: bool
 
 
 class ExplainFields(ClusterFields):
-    """The fields that the document of `quaestor explain` has for every subject."""
+    """The JSON fields that `quaestor explain` writes for every kind of subject."""
 
     subject: str
     member: MemberDocument | None
@@ -120,19 +123,19 @@ class ExplainFields(ClusterFields):
 
 
 class ExplainActorDocument(ExplainFields, HostAnswerFields):
-    """The document of `quaestor explain` for an actor."""
+    """The JSON output of `quaestor explain` for an actor."""
 
     change: ConfigurationDocument | None
 
 
 class ExplainMemberDocument(ExplainActorDocument):
-    """The document of `quaestor explain` for a member or an agent."""
+    """The JSON output of `quaestor explain` for a member or an agent."""
 
     clients: Sequence[XdsClientDocument]
 
 
 class ExplainServiceDocument(ExplainFields):
-    """The document of `quaestor explain` for a service."""
+    """The JSON output of `quaestor explain` for a service."""
 
     locations: Sequence[str]
     errors: Sequence[LocationErrorsDocument]
@@ -140,7 +143,7 @@ class ExplainServiceDocument(ExplainFields):
 
 
 class HistoryEntryDocument(TypedDict):
-    """One configuration in the history."""
+    """The JSON form of one entry of the configuration history."""
 
     number: int
     at: str
@@ -159,20 +162,23 @@ class HistoryEntryDocument(TypedDict):
 
 
 class HistoryDocument(ClusterFields):
-    """The document of `quaestor history`."""
+    """The JSON output of `quaestor history`."""
 
     entries: Sequence[HistoryEntryDocument]
     difference: NotRequired[Sequence[str]]
 
 
 class PlanHostField(TypedDict, total=False):
-    """The host of an action or a step; missing in the plan for this host alone."""
+    """The JSON field that names the host of a plan's action or step.
+
+    It is missing if the plan is only for this host.
+    """
 
     host: str
 
 
 class ActionFields(TypedDict):
-    """What an action does, and why."""
+    """The JSON fields that say what an action of a plan does, and why."""
 
     action: str
     subject: str
@@ -180,7 +186,7 @@ class ActionFields(TypedDict):
 
 
 class ValueChangeDocument(TypedDict):
-    """A key whose value an action changes."""
+    """The JSON form of a configuration key that an action changes, with its old and new value."""
 
     key: str
     before: Json
@@ -188,7 +194,7 @@ class ValueChangeDocument(TypedDict):
 
 
 class ActionDocument(ActionFields, PlanHostField):
-    """One action of a plan."""
+    """The JSON form of one action of a configuration plan."""
 
     changes: Sequence[ValueChangeDocument]
     step: int
@@ -197,14 +203,14 @@ class ActionDocument(ActionFields, PlanHostField):
 
 
 class PlanStepDocument(PlanHostField):
-    """One step of a plan."""
+    """The JSON form of one step of a configuration plan."""
 
     step: int
     text: str
 
 
 class PlanDocument(ClusterFields):
-    """The document of `quaestor plan`."""
+    """The JSON output of `quaestor plan`."""
 
     actions: Sequence[ActionDocument]
     steps: Sequence[PlanStepDocument]
@@ -213,7 +219,7 @@ class PlanDocument(ClusterFields):
 
 
 class LeaseOwnerDocument(TypedDict):
-    """The process that holds a lease, from its `LeaseOwner`."""
+    """The JSON form of the process that holds an etcd lease. See `LeaseOwner`."""
 
     cluster: str
     host: str
@@ -221,7 +227,7 @@ class LeaseOwnerDocument(TypedDict):
 
 
 class RegistrationFields(TypedDict):
-    """A registered location, and its owner."""
+    """The JSON fields for a registered location and its owner."""
 
     key: str
     scope: str
@@ -234,7 +240,7 @@ class RegistrationFields(TypedDict):
 
 
 class LeaseDocument(TypedDict):
-    """The lease of a registration."""
+    """The JSON form of the etcd lease of a registered location."""
 
     id: str | None
     left_s: float
@@ -242,7 +248,7 @@ class LeaseDocument(TypedDict):
 
 
 class RegistrationDocument(RegistrationFields):
-    """One registration with its lease and its health."""
+    """The JSON form of a registered location with its lease and health."""
 
     lease: LeaseDocument | None
     health: str | None
@@ -250,7 +256,7 @@ class RegistrationDocument(RegistrationFields):
 
 
 class RegistryListDocument(VersionField):
-    """The document of `quaestor registry list`."""
+    """The JSON output of `quaestor registry list`."""
 
     source: str
     has_leases: bool
@@ -259,14 +265,14 @@ class RegistryListDocument(VersionField):
 
 
 class RegistryChangeDocument(VersionField, RegistrationFields):
-    """One line of `quaestor registry watch`."""
+    """One JSON line of `quaestor registry watch`, which reports one change."""
 
     time: str
     change: str
 
 
 class FoundLocationDocument(TypedDict):
-    """One location that a balancer has returned."""
+    """The JSON form of one location that a balancer has returned."""
 
     service: str
     scope: str
@@ -276,7 +282,7 @@ class FoundLocationDocument(TypedDict):
 
 
 class DiscoverDocument(VersionField):
-    """The document of `quaestor discover`."""
+    """The JSON output of `quaestor discover`."""
 
     balancer: str
     service: str
@@ -286,7 +292,7 @@ class DiscoverDocument(VersionField):
 
 
 class FindingDocument(TypedDict):
-    """One finding, from its `Finding`."""
+    """The JSON form of one `Finding` of `quaestor doctor`."""
 
     check: str
     severity: str
@@ -296,13 +302,13 @@ class FindingDocument(TypedDict):
 
 
 class DoctorDocument(VersionField):
-    """The document of `quaestor doctor`."""
+    """The JSON output of `quaestor doctor`."""
 
     findings: Sequence[FindingDocument]
 
 
 class HealthCheckDocument(TypedDict):
-    """The answer to one health check."""
+    """The JSON form of the result of one health check."""
 
     address: str
     service: str
@@ -311,13 +317,13 @@ class HealthCheckDocument(TypedDict):
 
 
 class HealthDocument(VersionField):
-    """The document of `quaestor health`."""
+    """The JSON output of `quaestor health`."""
 
     checks: Sequence[HealthCheckDocument]
 
 
 class ServiceLoadDocument(TypedDict):
-    """The load that a server reports for one service."""
+    """The JSON form of the load that a server reports for one service."""
 
     address: str
     service: str
@@ -333,20 +339,20 @@ class ServiceLoadDocument(TypedDict):
 
 
 class LoadDocument(VersionField):
-    """The document of `quaestor load`."""
+    """The JSON output of `quaestor load`."""
 
     loads: Sequence[ServiceLoadDocument]
 
 
 class TestNotificationDocument(TypedDict):
-    """The result of a test notification."""
+    """The JSON form of the result of sending a test notification."""
 
     arrived: bool
     problem: str
 
 
 class ReceiverDocument(TypedDict):
-    """One receiver of notifications."""
+    """The JSON form of one receiver of alert notifications."""
 
     name: str
     by: str
@@ -357,12 +363,12 @@ class ReceiverDocument(TypedDict):
 
 
 class NotifyDocument(VersionField):
-    """The document of `quaestor notify`."""
+    """The JSON output of `quaestor notify`."""
 
     receivers: Sequence[ReceiverDocument]
 
 
 class VersionsDocument(VersionField):
-    """The document of `quaestor version`."""
+    """The JSON output of `quaestor version`."""
 
     versions: Mapping[str, str | None]

@@ -1,4 +1,4 @@
-"""The documents of `status`, `top` and `hosts`, and their parts, which other documents share."""
+"""The types of the JSON output of `status`, `top` and `hosts`, and the parts that other commands share."""
 
 from __future__ import annotations
 
@@ -7,32 +7,32 @@ from typing import NotRequired, TypedDict
 
 
 class VersionField(TypedDict):
-    """The field with which a whole document begins."""
+    """The `schemaVersion` field, with which every top-level JSON document begins."""
 
     schemaVersion: int
 
 
 class ClusterFields(VersionField):
-    """The fields with which a document about one cluster begins."""
+    """The schema version and cluster name, with which every JSON document about a cluster begins."""
 
     cluster: str
 
 
 class HostField(TypedDict, total=False):
-    """The host of an entry; missing if the cluster has a single host."""
+    """The JSON field that names an entry's host. It is missing if the cluster has a single host."""
 
     cluster_host: str
 
 
 class SinceFields(TypedDict):
-    """The beginning of a state, and the seconds since then."""
+    """The JSON fields that say when a state began and how many seconds it has lasted."""
 
     since: str
     for_s: float
 
 
 class JobRunDocument(TypedDict):
-    """One run of a job."""
+    """The JSON form of one run of a job."""
 
     number: int
     outcome: str
@@ -46,7 +46,7 @@ class JobRunDocument(TypedDict):
 
 
 class JobDocument(TypedDict):
-    """The schedule and the last runs of a job."""
+    """The JSON form of a job's schedule and last runs."""
 
     schedule: str | None
     time_zone: str
@@ -58,7 +58,7 @@ class JobDocument(TypedDict):
 
 
 class MemberDocument(SinceFields):
-    """One member, from its `MemberView`."""
+    """The JSON form of a member's status. See `MemberView`."""
 
     member: str
     state: str
@@ -91,7 +91,7 @@ class MemberDocument(SinceFields):
 
 
 class AgentDocument(TypedDict):
-    """One agent, from its `AgentView`."""
+    """The JSON form of an agent's status. See `AgentView`."""
 
     agent: str
     phase: str
@@ -110,7 +110,7 @@ class AgentDocument(TypedDict):
 
 
 class ActorFields(TypedDict):
-    """One actor without its times, from its `ActorView`."""
+    """The JSON fields of an actor's status, without the timestamps. See `ActorView`."""
 
     name: str
     parent: str | None
@@ -121,30 +121,30 @@ class ActorFields(TypedDict):
 
 
 class ActorDocument(ActorFields, SinceFields):
-    """One actor in the status."""
+    """The JSON form of an actor's status, with the time since its state began."""
 
 
 class HostMemberDocument(MemberDocument):
-    """One member in the status of several hosts."""
+    """The JSON form of a member's status in a multi-host cluster."""
 
     cluster_host: str
     is_current: bool
 
 
 class HostAgentDocument(AgentDocument):
-    """One agent in the status of several hosts."""
+    """The JSON form of an agent's status in a multi-host cluster."""
 
     cluster_host: str
 
 
 class HostActorDocument(ActorDocument):
-    """One actor in the status of several hosts."""
+    """The JSON form of an actor's status in a multi-host cluster."""
 
     cluster_host: str
 
 
 class RegistryDocument(SinceFields):
-    """The registry of a host, from its `RegistryView`."""
+    """The JSON form of the state of a host's registry. See `RegistryView`."""
 
     store: str
     state: str
@@ -159,7 +159,7 @@ class RegistryDocument(SinceFields):
 
 
 class ConfigurationDocument(TypedDict):
-    """The last configuration of a host, from its `ConfigurationView`."""
+    """The JSON form of a host's last configuration change. See `ConfigurationView`."""
 
     number: int
     result: str
@@ -174,7 +174,7 @@ class ConfigurationDocument(TypedDict):
 
 
 class PlaceDocument(TypedDict):
-    """The host of a floating member, from its `PlaceView`."""
+    """The JSON form of a floating member's assignment to a host. See `PlaceView`."""
 
     member: str
     host: str
@@ -182,7 +182,7 @@ class PlaceDocument(TypedDict):
 
 
 class CoordinationDocument(TypedDict):
-    """The coordinator and the floating members, from a `CoordinationView`."""
+    """The JSON form of the coordinator and the placement of floating members. See `CoordinationView`."""
 
     host: str
     coordinator: str
@@ -195,7 +195,7 @@ class CoordinationDocument(TypedDict):
 
 
 class HostDocument(SinceFields):
-    """One host without its tree."""
+    """The JSON form of a host's state, without its members and actors."""
 
     name: str
     address: str
@@ -209,7 +209,7 @@ class HostDocument(SinceFields):
 
 
 class StatusHostDocument(HostDocument):
-    """One host in the status."""
+    """The JSON form of one host in the output of `quaestor status`."""
 
     balancer_address: str | None
     registry: RegistryDocument | None
@@ -217,7 +217,10 @@ class StatusHostDocument(HostDocument):
 
 
 class TreeFields(ClusterFields):
-    """The fields that `status` and `top` share. The optional ones are there if the cluster has several hosts."""
+    """The JSON fields that `quaestor status` and `quaestor top` share.
+
+    The optional fields are there if the cluster has several hosts.
+    """
 
     host: NotRequired[str]
     hosts: NotRequired[Sequence[StatusHostDocument]]
@@ -234,13 +237,13 @@ class TreeFields(ClusterFields):
 
 
 class TreeDocument(TreeFields):
-    """What the cluster itself reports: the document of `quaestor tree`."""
+    """The JSON output of `quaestor tree`, which holds the status that the cluster itself reports."""
 
     members: Sequence[MemberDocument]
 
 
 class CanarySideDocument(TypedDict):
-    """The members of an agent on one host that run with the same configuration."""
+    """The JSON form of the statistics of an agent's canary members or unchanged members on one host."""
 
     agent: str
     cluster_host: str | None
@@ -255,7 +258,7 @@ class CanarySideDocument(TypedDict):
 
 
 class OrphanDocument(TypedDict):
-    """A member that still runs although its cluster has stopped."""
+    """The JSON form of a member that still runs although its cluster has stopped."""
 
     cluster: str
     member: str
@@ -263,7 +266,7 @@ class OrphanDocument(TypedDict):
 
 
 class StatusDocument(TreeDocument):
-    """The document of `quaestor status`."""
+    """The JSON output of `quaestor status`."""
 
     canary: Sequence[CanarySideDocument]
     groups: Sequence[Mapping[str, object]]
@@ -272,7 +275,7 @@ class StatusDocument(TreeDocument):
 
 
 class UsageFields(TypedDict):
-    """The measurements of a member."""
+    """The JSON fields for a member's CPU usage, memory and load."""
 
     cpu_percent: float | None
     memory_bytes: int | None
@@ -280,11 +283,11 @@ class UsageFields(TypedDict):
 
 
 class TopMemberDocument(MemberDocument, UsageFields):
-    """One member with its measurements."""
+    """The JSON form of a member's status and resource usage in `quaestor top`."""
 
 
 class MachineDocument(TypedDict):
-    """The load of this machine."""
+    """The JSON form of this machine's load average, CPU count and memory usage."""
 
     load_average: float
     processors: int
@@ -292,14 +295,14 @@ class MachineDocument(TypedDict):
 
 
 class TopDocument(TreeFields):
-    """The document of `quaestor top`."""
+    """The JSON output of `quaestor top`."""
 
     members: Sequence[TopMemberDocument]
     machine: MachineDocument
 
 
 class HostRowDocument(HostDocument):
-    """One host with the number of its members."""
+    """The JSON form of one host in `quaestor hosts`, with its member counts."""
 
     members: int | None
     serving: int | None
@@ -307,7 +310,7 @@ class HostRowDocument(HostDocument):
 
 
 class HostsDocument(ClusterFields):
-    """The document of `quaestor hosts`."""
+    """The JSON output of `quaestor hosts`."""
 
     host: str
     coordinator: str | None
