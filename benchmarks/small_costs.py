@@ -26,9 +26,9 @@ from testbed.ports import free_port
 
 from quaestor_actors.adapters.records.counter_file import CounterFile
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.ranking import Candidate, IncrementalOrder, LeastLoaded, OrderChange
+from quaestor_actors.core.balancing.ranking import Candidate, IncrementalRanking, LeastLoaded, RankingUpdate
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.metrics.counter_files import DISCOVER_BUCKETS
+from quaestor_actors.core.metrics.counter_files import DISCOVER_LATENCY_BUCKETS
 
 PROGRAMS = 600
 BYSTANDERS = 1000
@@ -62,19 +62,21 @@ def _ranking(count: int) -> Iterator[Figure]:
     ]
     ranking = LeastLoaded()
     yield _cpu_us(lambda: ranking.rank(candidates, now=0.0), 50), f"us  sort {count:,} locations"
-    order = IncrementalOrder(ranking)
-    order.update((OrderChange(each.location, each) for each in candidates), now=0.0)
+    order = IncrementalRanking(ranking)
+    order.update((RankingUpdate(each.location, each) for each in candidates), now=0.0)
 
     def hand_out() -> None:
-        (best,) = order.list_best(1, now=0.0)
-        order.update([OrderChange(best.location, best.handed_out_to(best.handed_out + 1, now=0.0))], now=0.0)
+        (best,) = order.list_best_candidates(1, now=0.0)
+        order.update([RankingUpdate(best.location, best.handed_out_to(best.handed_out + 1, now=0.0))], now=0.0)
 
     yield _cpu_us(hand_out, 2000), f"us  hand out the best of {count:,} locations that are kept sorted"
 
 
 def _counting(directory: Path) -> Figure:
     tally = CounterFile(directory / "answers.tally")
-    return _cpu_us(lambda: tally.observe(DISCOVER_BUCKETS, 0.001), 20_000), "us  count one answer of the balancer"
+    return _cpu_us(
+        lambda: tally.observe(DISCOVER_LATENCY_BUCKETS, 0.001), 20_000
+    ), "us  count one answer of the balancer"
 
 
 def _command_cpu_s(*arguments: object) -> float:

@@ -53,8 +53,8 @@ class ConfigError(QuaestorError):
             faults: at least one error.
             spec: the `ClusterSpec` of the files. It is kept only if this machine lacks something, and the files are
                 correct.
-            configuration: the content of the files, as `LoadedCluster` has it, as far as it was read. The attribute
-                `configuration` keeps it with `spec`; the attribute `read` keeps it whatever the errors are.
+            configuration: the content of the files, as `LoadedClusterConfig` has it, as far as it was read. The
+                attribute `configuration` keeps it with `spec`; the attribute `read` keeps it whatever the errors are.
         """
         super().__init__("\n".join(str(problem) for problem in faults))
         self.faults = faults

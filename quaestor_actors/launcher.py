@@ -45,10 +45,12 @@ def run_cluster(
         ConflictError: this cluster runs already.
         OperationError: the actor system cannot be started, or this machine refuses a system call that it needs.
     """
-    return run_launcher(spec, load_runner=_load_runner, environ=environ, console=console, source=source, ready=ready)
+    return run_launcher(
+        spec, load_runner=_import_command_runner, environ=environ, console=console, source=source, ready=ready
+    )
 
 
-def _load_runner() -> CommandRunner:
+def _import_command_runner() -> CommandRunner:
     # The launcher itself needs neither click nor the commands.
     from quaestor_actors.cli.dispatch import DISPATCHER  # noqa: PLC0415
 

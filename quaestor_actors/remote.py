@@ -38,7 +38,7 @@ from quaestor_actors.errors import (
 from quaestor_actors.transport import settings
 from quaestor_actors.transport.actor_system import ActorSystemConnection, attach
 from quaestor_actors.transport.host_endpoint import MAX_HOST_CLOCK_SKEW_S
-from quaestor_actors.transport.running_clusters import find_own_cluster, load_cluster_cookie, require_system_record
+from quaestor_actors.transport.running_clusters import find_cluster_of_user, load_cluster_cookie, require_system_record
 
 TIMEOUT_S = 5.0
 
@@ -61,7 +61,7 @@ LOOK_S = LOOKUP_S
 LOOK_PATIENCE_S = LOOKUP_TIMEOUT_S
 SLICE_S = CHECK_S
 
-_ERROR_CLASSES = {
+_ERROR_CLASS_BY_ACTOR_PROBLEM = {
     ActorProblem.UNKNOWN: NoSuchActorError,
     ActorProblem.LOST: HostLostError,
     ActorProblem.AWAY: NoAnswerError,
@@ -79,7 +79,7 @@ def connect(cluster: str | None = None) -> RemoteCluster:
         NotRunningError: no such cluster runs on this machine.
         OperationError: several clusters run here and `cluster` is None, or the cookie cannot be read.
     """
-    return RemoteCluster(find_own_cluster(os.environ, cluster))
+    return RemoteCluster(find_cluster_of_user(os.environ, cluster))
 
 
 class RemoteCluster:
@@ -94,7 +94,7 @@ class RemoteCluster:
         """
         self._directory = directory
         record = require_system_record(directory)
-        interface = settings.Interface(address=record.address)
+        interface = settings.NetworkInterface(address=record.address)
         if record.host:
             # Actors on other hosts answer directly, and their clocks may differ.
             interface = replace(interface, clock_skew_s=MAX_HOST_CLOCK_SKEW_S)
@@ -130,7 +130,7 @@ class RemoteCluster:
             ActorFailedError: the actor crashed on the message, could not read it, was given up, or has done its work.
             MessageError: the message cannot be pickled or is too large, or the answer cannot be read.
         """
-        return unpack_message(self._find_and_send(name, pack_message(message), timeout_s, is_told=False).payload)
+        return unpack_message(self._find_actor_and_send(name, pack_message(message), timeout_s, is_told=False).payload)
 
     def tell(self, name: str, message: object, *, timeout_s: float = TIMEOUT_S) -> None:
         """Send a message to an actor that need not answer it, and return when the actor has begun to handle it.
@@ -147,9 +147,9 @@ class RemoteCluster:
             ActorFailedError: the actor could not read the message, was given up, or has done its work.
             MessageError: the message cannot be pickled, or is too large.
         """
-        self._find_and_send(name, pack_message(message), timeout_s, is_told=True)
+        self._find_actor_and_send(name, pack_message(message), timeout_s, is_told=True)
 
-    def _find_and_send(self, name: str, payload: bytes, timeout_s: float, *, is_told: bool) -> ActorAnswer:
+    def _find_actor_and_send(self, name: str, payload: bytes, timeout_s: float, *, is_told: bool) -> ActorAnswer:
         deadline = time.monotonic() + timeout_s
         while True:
             found = self._find_actor(name, deadline, timeout_s)
@@ -164,24 +164,24 @@ class RemoteCluster:
         """Look up an actor repeatedly until it is running, and return the reply with its address."""
         last_error = f"its cluster {self._directory.name!r} does not answer"
         while (now := time.monotonic()) < deadline:
-            located = self._look_up_once(name, min(deadline, now + LOOKUP_TIMEOUT_S))
+            located = self._look_up_actor_once(name, min(deadline, now + LOOKUP_TIMEOUT_S))
             if located is not None and located.address is not None:
                 return located
             if located is not None:
-                _raise_if_final(name, located.standing)
+                _raise_if_actor_will_not_return(name, located.standing)
                 last_error = located.standing.reason
             self._connection.receive(max(0.0, min(RETRY_S, deadline - time.monotonic())))
         raise NoAnswerError(name, f"not found within {timeout_s:g} s: {last_error}")
 
-    def _look_up_once(self, name: str, until: float) -> FindActorReply | None:
-        request_id = self._begin_lookup(name)
+    def _look_up_actor_once(self, name: str, until: float) -> FindActorReply | None:
+        request_id = self._begin_actor_lookup(name)
         while request_id is not None and (left := until - time.monotonic()) > 0:
             message = self._connection.receive(left)
             if isinstance(message, FindActorReply) and message.request_id == request_id:
                 return message
         return None
 
-    def _begin_lookup(self, name: str) -> str | None:
+    def _begin_actor_lookup(self, name: str) -> str | None:
         """Send the root actor a request for an actor's address, and return the request's id.
 
         Return None if there is no root at the moment.
@@ -213,30 +213,30 @@ class RemoteCluster:
                 case ActorMessageRefused(request_id=envelope.request_id, reason=reason):
                     raise ActorFailedError(name, reason)
                 case FindActorReply(request_id=request_id) as located if request_id == lookup_id:
-                    _raise_if_gone(name, found, located)
+                    _raise_if_actor_replaced_or_gone(name, found, located)
             if is_address_gone():
                 return None
             if now >= lookup_at:
-                lookup_id, lookup_at = self._begin_lookup(found.name), now + LOOKUP_S
+                lookup_id, lookup_at = self._begin_actor_lookup(found.name), now + LOOKUP_S
         raise NoAnswerError(name, f"no answer within {timeout_s:g} s")
 
 
-def _raise_if_final(name: str, status: ActorAvailability) -> None:
+def _raise_if_actor_will_not_return(name: str, status: ActorAvailability) -> None:
     if status.trouble is not None and status.trouble is not ActorProblem.AWAY:
-        raise _build_error(name, status)
+        raise _build_ask_error(name, status)
 
 
-def _raise_if_gone(name: str, original: FindActorReply, current: FindActorReply) -> None:
+def _raise_if_actor_replaced_or_gone(name: str, original: FindActorReply, current: FindActorReply) -> None:
     """Raise an error if the actor that was asked has been replaced, or will not come back."""
     if current.incarnation > original.incarnation:
         raise NoAnswerError(name, "it was replaced while it was asked")
     if current.address is None:
-        _raise_if_final(name, current.standing)
+        _raise_if_actor_will_not_return(name, current.standing)
 
 
-def _build_error(name: str, status: ActorAvailability) -> AskError:
+def _build_ask_error(name: str, status: ActorAvailability) -> AskError:
     assert status.trouble is not None  # noqa: S101 - checked by the callers
-    return _ERROR_CLASSES[status.trouble](name, status.reason)
+    return _ERROR_CLASS_BY_ACTOR_PROBLEM[status.trouble](name, status.reason)
 
 
 def _generate_request_id() -> str:

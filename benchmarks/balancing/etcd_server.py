@@ -33,8 +33,8 @@ def etcd_server(directory: Path) -> Iterator[int]:
     program = choose_etcd(directory / "data", search_path=os.environ.get("PATH", os.defpath)).path
     clients, peers = free_port(), free_port()
     member = EtcdMember(
-        client_listener=EtcdListener(host=HOST_NAME, address=HOST_NAME, port=clients),
-        peer_listener=EtcdListener(host=HOST_NAME, address=HOST_NAME, port=peers),
+        client_listener=EtcdListener(advertised_host=HOST_NAME, listen_address=HOST_NAME, port=clients),
+        peer_listener=EtcdListener(advertised_host=HOST_NAME, listen_address=HOST_NAME, port=peers),
         hosts=(HOST_NAME,),
         data_directory=str(directory / "data"),
         token="benchmark",  # noqa: S106 - no secret: it tells one cluster from another

@@ -51,7 +51,7 @@ class Host(Cluster):
     ttl_s: int = 2
     admin_port: int = 0
     more_agents: tuple[str, ...] = ()
-    """Lines of the configuration. `BALANCER_PORT` stands for the host's own port."""
+    """Lines of the configuration. `INITIAL_BALANCER_PORT` stands for the host's own port."""
     proxy: Proxy | None = None
     witnesses: Path = Path()
     namespace: Namespace | None = None

@@ -99,7 +99,7 @@ class TreeActor:
         """
         raise NotImplementedError
 
-    def flush(self) -> None:
+    def flush_messages(self) -> None:
         """Send the queued messages now instead of at the end of the current handler."""
         raise NotImplementedError
 
@@ -127,9 +127,9 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
         """
         super().__init__()
         self._wakeups = WakeupQueue()
-        self._timer = self.env.make(Timer)
+        self._timer = self.env.create_adapter(Timer)
         self._timer_deadline: float | None = None
-        self._descriptors = self.env.make(DescriptorSet)
+        self._descriptors = self.env.create_adapter(DescriptorSet)
         self._handlers_by_fd: dict[int, Callable[[], None]] = {}
         self.watch(self._timer.fd, self._on_timer)
         self._outgoing_batches: list[tuple[ActorAddress, list[Any]]] = []
@@ -167,11 +167,11 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
     def send(self, target: ActorAddress | CarriedAddress, message: Any) -> None:
         """Send a message to an actor, which may run inside a carrier."""
         if isinstance(target, CarriedAddress):
-            self.post(target.process, CarriedActorMessage(name=target.name, message=message))
+            self.queue_message(target.carrier_address, CarriedActorMessage(name=target.name, message=message))
         else:
             super().send(target, message)
 
-    def post(self, process: ActorAddress, message: Any) -> None:
+    def queue_message(self, process: ActorAddress, message: Any) -> None:
         """Queue a message for another actor, to be sent in a batch after the current handler returns.
 
         A carrier and its parent have hundreds of messages for each other at once, and each frame is costly.
@@ -182,7 +182,7 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
         else:
             batch.append(message)
 
-    def flush(self) -> None:
+    def flush_messages(self) -> None:
         """Send the queued messages now instead of at the end of the current handler."""
         batches, self._outgoing_batches = self._outgoing_batches, []
         for process, messages in batches:
@@ -209,10 +209,10 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
         The time replaces any that was set for the key before.
         """
         self._wakeups.set(key, at)
-        self._set_timer()
+        self._arm_wakeup_timer()
 
-    def _set_timer(self) -> None:
-        earliest = self._wakeups.earliest
+    def _arm_wakeup_timer(self) -> None:
+        earliest = self._wakeups.earliest_time
         if earliest != self._timer_deadline:
             self._timer_deadline = earliest
             self._timer.set(earliest)
@@ -222,14 +222,14 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
         self._timer_deadline = None
         for key in self._wakeups.pop_due_keys(self.env.clock()):
             self.on_wake(key)  # type: ignore[arg-type]  # a carrier also has other keys
-        self._set_timer()
+        self._arm_wakeup_timer()
 
     # Lifecycle of the process
 
     def end(self) -> None:
         """End this actor's process as soon as its messages are delivered."""
         self._is_ending = True
-        self.flush()
+        self.flush_messages()
         self.send(self.myAddress, ActorExitRequest(recursive=True))
 
     def receiveMessage(self, message: Any, sender: ActorAddress) -> ThespianWatch | None:  # noqa: N802 - Thespian's name
@@ -245,7 +245,7 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
         try:
             self._route_message(message, sender)
             self.on_messages_handled()
-            self.flush()
+            self.flush_messages()
         except Exception as error:  # noqa: BLE001 - it ends the actor, and the parent gets a report
             self._report_crash_and_end(error)
         return ThespianWatch(list(self._descriptors.fds_to_watch))
@@ -253,7 +253,7 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
     def _route_message(self, message: Any, sender: ActorAddress) -> None:
         match message:
             case WatchMessage():
-                self._handle_readable(self._descriptors.list_readable(message.ready))
+                self._handle_readable_fds(self._descriptors.list_readable(message.ready))
             case MessageBatch():
                 for each in message.messages:
                     if not self._is_ending:
@@ -269,7 +269,7 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
             case _:
                 self.receive(message, sender)
 
-    def _handle_readable(self, descriptors: list[int]) -> None:
+    def _handle_readable_fds(self, descriptors: list[int]) -> None:
         for descriptor, handler in [(each, self._handlers_by_fd.get(each)) for each in descriptors]:
             # An earlier handler may have closed this one, and a new descriptor may have its number.
             if handler is not None and self._handlers_by_fd.get(descriptor) is handler:
@@ -284,7 +284,7 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
             logging.getLogger("actor").error("crashed before it had an identity: %s", reason, exc_info=error)
         else:
             self.log.error("crashed: %s", reason, exc_info=error)
-            self.flush()
+            self.flush_messages()
             self.send(self.parent, ActorCrashed(identity=identity, reason=reason))
             self.on_crash(reason)
         self.end()

@@ -32,7 +32,7 @@ from quaestor_actors.actors.messages.supervision import (
 )
 from quaestor_actors.adapters.machine import file_limit
 
-Part = TypeVar("Part")
+SharedObject = TypeVar("SharedObject")
 
 
 class CarriedActor(TreeActor):
@@ -58,16 +58,16 @@ class CarriedActor(TreeActor):
         if isinstance(target, CarriedAddress):
             self._carrier.send(target, message)
         else:
-            self._carrier.post(target, message)
+            self._carrier.queue_message(target, message)
 
-    def flush(self) -> None:
+    def flush_messages(self) -> None:
         """Send the queued messages now instead of at the end of the current handler."""
-        self._carrier.flush()
+        self._carrier.flush_messages()
 
     def watch(self, descriptor: int, handler: Callable[[], None]) -> None:
         """Call the handler whenever the descriptor is readable."""
         self._handlers_by_fd[descriptor] = handler
-        self._carrier.watch(descriptor, partial(self._carrier.handle_readable, self, handler))
+        self._carrier.watch(descriptor, partial(self._carrier.run_descriptor_handler, self, handler))
 
     def unwatch(self, descriptor: int) -> None:
         """Stop watching a descriptor, before it is closed."""
@@ -82,20 +82,20 @@ class CarriedActor(TreeActor):
         self._wake_keys.add(key)
         self._carrier.wake_at((self, key), at)
 
-    def compute_once_per_handler(self, key: Hashable, compute: Callable[[], Any]) -> Any:
+    def compute_once_per_message(self, key: Hashable, compute: Callable[[], Any]) -> Any:
         """Return a function's result, cached for all actors of the carrier while it handles one message.
 
         Scanning the whole machine for each of hundreds of actors would take seconds.
         """
-        return self._carrier.compute_once_per_handler(key, compute)
+        return self._carrier.compute_once_per_message(key, compute)
 
-    def get_shared_part(self, factory: Callable[[Carrier], Part]) -> Part:
+    def get_shared_part(self, factory: Callable[[Carrier], SharedObject]) -> SharedObject:
         """Return an object that all actors of this carrier share, creating it on first use."""
         return self._carrier.get_shared_part(factory)
 
     def end(self) -> None:
         """End this actor; the carrier and its other actors keep running."""
-        self._carrier.discard(self)
+        self._carrier.end_carried_actor(self)
 
     def release_resources(self) -> None:
         """Release this actor's file descriptors, timers and other resources.
@@ -118,21 +118,21 @@ class Carrier(ProcessActor):
         self._carried_actors: dict[str, CarriedActor] = {}
         self._actors_with_readable_fds: dict[CarriedActor, None] = {}
         """The actors that had a readable descriptor during the current handler."""
-        self._handler_cache: dict[Hashable, Any] = {}
-        self._shared_parts: dict[Callable[[Carrier], Any], Any] = {}
+        self._per_message_cache: dict[Hashable, Any] = {}
+        self._shared_objects: dict[Callable[[Carrier], Any], Any] = {}
 
     @property
     def carried_actors(self) -> dict[str, CarriedActor]:
         """The actors that run in this carrier, by name."""
         return dict(self._carried_actors)
 
-    def carries(self, actor: CarriedActor) -> bool:
+    def is_running_actor(self, actor: CarriedActor) -> bool:
         """Return whether an actor runs in this carrier."""
         return self._carried_actors.get(actor.identity.name) is actor
 
     def receiveMessage(self, message: Any, sender: ActorAddress) -> ThespianWatch | None:  # noqa: N802 - Thespian's name
         """Handle one message or batch from Thespian, starting with an empty cache of computed results."""
-        self._handler_cache.clear()
+        self._per_message_cache.clear()
         return super().receiveMessage(message, sender)
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
@@ -153,7 +153,7 @@ class Carrier(ProcessActor):
             case DiscardCarriedActor(name=name, incarnation=incarnation):
                 found = self._carried_actors.get(name)
                 if found is not None and found.identity.incarnation == incarnation:
-                    self.discard(found)
+                    self.end_carried_actor(found)
             case StopActor():
                 self.send(self.parent, ActorStopped(identity=self.identity))
                 self.end()
@@ -171,7 +171,7 @@ class Carrier(ProcessActor):
         actor, own_key = key
         self._run_for_actor(actor, partial(actor.on_wake, own_key))
 
-    def handle_readable(self, actor: CarriedActor, handler: Callable[[], None]) -> None:
+    def run_descriptor_handler(self, actor: CarriedActor, handler: Callable[[], None]) -> None:
         """Call a carried actor's handler for a readable file descriptor."""
         self._actors_with_readable_fds[actor] = None
         self._run_for_actor(actor, handler)
@@ -185,24 +185,24 @@ class Carrier(ProcessActor):
         for actor in actors:
             self._run_for_actor(actor, actor.on_descriptors_handled)
 
-    def compute_once_per_handler(self, key: Hashable, compute: Callable[[], Any]) -> Any:
+    def compute_once_per_message(self, key: Hashable, compute: Callable[[], Any]) -> Any:
         """Return a function's result, cached by key while the carrier handles the current message."""
-        if key not in self._handler_cache:
-            self._handler_cache[key] = compute()
-        return self._handler_cache[key]
+        if key not in self._per_message_cache:
+            self._per_message_cache[key] = compute()
+        return self._per_message_cache[key]
 
-    def get_shared_part(self, factory: Callable[[Carrier], Part]) -> Part:
+    def get_shared_part(self, factory: Callable[[Carrier], SharedObject]) -> SharedObject:
         """Return the shared object that a factory creates, calling the factory on first use.
 
         The object lasts as long as the carrier.
         """
-        if factory not in self._shared_parts:
-            self._shared_parts[factory] = factory(self)
-        return self._shared_parts[factory]  # type: ignore[no-any-return]  # the key says what it is
+        if factory not in self._shared_objects:
+            self._shared_objects[factory] = factory(self)
+        return self._shared_objects[factory]  # type: ignore[no-any-return]  # the key says what it is
 
-    def discard(self, actor: CarriedActor) -> None:
+    def end_carried_actor(self, actor: CarriedActor) -> None:
         """End a carried actor, and report that to the parent."""
-        if not self.carries(actor):
+        if not self.is_running_actor(actor):
             return
         del self._carried_actors[actor.identity.name]
         try:
@@ -210,16 +210,16 @@ class Carrier(ProcessActor):
         except Exception:
             # The other actors keep running, and the next incarnation does not need what this one still holds.
             actor.log.exception("could not give everything back")
-        self.post(self.parent, CarriedActorEnded(identity=actor.identity))
+        self.queue_message(self.parent, CarriedActorEnded(identity=actor.identity))
 
     def _run_for_actor(self, actor: CarriedActor, action: Callable[[], None]) -> None:
         """Run a function for a carried actor, so that an exception ends only that actor."""
-        if not self.carries(actor):
+        if not self.is_running_actor(actor):
             return
         try:
             action()
         except Exception as error:
             reason = actor.describe_exception(error)
             actor.log.exception("crashed: %s", reason)
-            self.post(self.parent, ActorCrashed(identity=actor.identity, reason=reason))
-            self.discard(actor)
+            self.queue_message(self.parent, ActorCrashed(identity=actor.identity, reason=reason))
+            self.end_carried_actor(actor)

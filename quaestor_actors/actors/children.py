@@ -37,7 +37,7 @@ WAKE_KEY = "children"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ChildPlan:
+class ChildActorPlan:
     """The specification, class and first message from which a supervisor creates one child actor.
 
     `first_message` builds the message for a given incarnation.
@@ -51,8 +51,8 @@ class ChildPlan:
 class ChildActors:
     """The child actors of one supervisor.
 
-    The supervisor passes each message that it does not know to `handle`, and calls `wake` for the key WAKE_KEY. The
-    callbacks notify it of changes.
+    The supervisor passes each message that it does not know to `handle_lifecycle_message`, and calls `check_deadlines`
+    for the key WAKE_KEY. The callbacks notify it of changes.
     """
 
     def __init__(
@@ -65,7 +65,7 @@ class ChildActors:
     ) -> None:
         """Begin without children; `start` creates them."""
         self._owner = owner
-        self._plans: dict[str, ChildPlan] = {}
+        self._plans: dict[str, ChildActorPlan] = {}
         self._addresses: dict[str, ActorAddress | CarriedAddress] = {}
         self._processes: dict[str, WatchedProcess] = {}
         """The processes of the children that do not run in a carrier, by name."""
@@ -74,7 +74,7 @@ class ChildActors:
         self._on_stopped = on_stopped
         self.state: SupervisorState = child_actors.create_supervisor_state(())
 
-    def start(self, plans: Sequence[ChildPlan], *, previous: Sequence[ChildPlan]) -> None:
+    def start(self, plans: Sequence[ChildActorPlan], *, previous: Sequence[ChildActorPlan]) -> None:
         """Create all child actors.
 
         The children in `previous` are created only to stop leftover processes.
@@ -92,9 +92,9 @@ class ChildActors:
             force: whether members get no time to end by themselves.
             with_leftovers: children whose predecessors, under an earlier supervisor, may have left processes.
         """
-        self._apply_event(child_actors.StopChildren(force=force, actors_with_leftovers=with_leftovers))
+        self._apply_event(child_actors.StopChildren(force=force, actors_with_orphans=with_leftovers))
 
-    def wake(self) -> None:
+    def check_deadlines(self) -> None:
         """Check which child actors have missed a deadline, and read the activity of their processes."""
         env, now = self._owner.env, self._owner.env.clock()
         overdue = {name: self._find_process(name) for name in child_actors.list_overdue_children(self.state, now)}
@@ -112,14 +112,14 @@ class ChildActors:
         # An actor whose deadline has passed only since `now` was not checked, and must not be judged.
         self._apply_event(event, now)
 
-    def reconfigure(self, plans: Iterable[ChildPlan]) -> None:
+    def reconfigure(self, plans: Iterable[ChildActorPlan]) -> None:
         """Replace the set of child actors, leaving those that stay configured running."""
         plans = list(plans)
         # The plan of a removed child stays: a new incarnation may still have to stop its processes.
         self._plans.update({plan.spec.name: plan for plan in plans})
         self._apply_event(child_actors.ChildrenReconfigured(specs=tuple(plan.spec for plan in plans)))
 
-    def replace(self, name: str, reason: str) -> None:
+    def replace_child(self, name: str, reason: str) -> None:
         """Stop a child gracefully, and create its next incarnation with a new first message."""
         self._apply_event(child_actors.ReplaceChild(name=name, reason=reason))
 
@@ -139,7 +139,7 @@ class ChildActors:
         The real answer may be queued behind hundreds of other messages.
         """
         child = self.state.children.get(name)
-        if child is not None and child.owes_answer:
+        if child is not None and child.has_unanswered_ping:
             self._apply_event(child_actors.ChildAnswered(name=name, incarnation=child.incarnation))
 
     def check_liveness(self, name: str) -> None:
@@ -162,7 +162,7 @@ class ChildActors:
         """Return the addresses of the named children that are running."""
         return [address for name in names if (address := self.find_address(name)) is not None]
 
-    def handle(self, message: object, sender: ActorAddress) -> bool:
+    def handle_lifecycle_message(self, message: object, sender: ActorAddress) -> bool:
         """Handle a child's lifecycle message, and return whether the message was of that kind."""
         match message:
             case ActorReady(identity=identity, pid=pid):
@@ -190,8 +190,8 @@ class ChildActors:
             return
         if child.incarnation == identity.incarnation and child.state is ActorState.RUNNING:
             # The sender is the real address of the child's process; createActor returned only a placeholder.
-            is_carried = bool(child.carrier)
-            address = CarriedAddress(process=sender, name=identity.name) if is_carried else sender
+            is_carried = bool(child.carrier_name)
+            address = CarriedAddress(carrier_address=sender, name=identity.name) if is_carried else sender
             self._addresses[identity.name] = address
             self._on_ready(identity.name, address)
 
@@ -214,14 +214,14 @@ class ChildActors:
             case child_actors.CreateChild(name=name, incarnation=incarnation):
                 self._create_child(name, incarnation)
             case child_actors.StopChild(name=name, force=force, is_removed=removed):
-                self._owner.send(self._addresses[name], StopActor(force=force, is_leaving=removed))
+                self._owner.send(self._addresses[name], StopActor(force=force, is_removed_for_good=removed))
             case child_actors.PingChild(name=name):
                 self._owner.send(self._addresses[name], LivenessCheck())
             case child_actors.KillChild(name=name, incarnation=incarnation):
                 self._kill_child(name, incarnation)
             case child_actors.AbandonChild(name=name, incarnation=incarnation):
                 self._abandon_child(name, incarnation)
-            case child_actors.GiveUp(reason=reason):
+            case child_actors.GiveUpSupervision(reason=reason):
                 raise GaveUpError(reason)
             case child_actors.ReportAllStopped():
                 self._on_stopped()
@@ -229,11 +229,11 @@ class ChildActors:
                 assert_never(effect)
 
     def _find_process(self, name: str) -> WatchedProcess | None:
-        return self._processes.get(self.state.children[name].carrier or name)
+        return self._processes.get(self.state.children[name].carrier_name or name)
 
     def _create_child(self, name: str, incarnation: int) -> None:
         plan = self._plans[name]
-        if plan.spec.carrier:
+        if plan.spec.carrier_name:
             self._create_in_carrier(plan, incarnation)
             return
         self._addresses[name] = self._owner.createActor(plan.actor_class)
@@ -243,20 +243,20 @@ class ChildActors:
         self._owner.watch(started.pidfd, lambda: self._on_child_exited(name, incarnation))
         self._owner.send(self._addresses[name], plan.first_message(incarnation))
 
-    def _create_in_carrier(self, plan: ChildPlan, incarnation: int) -> None:
-        name, process = plan.spec.name, self._addresses[plan.spec.carrier]
+    def _create_in_carrier(self, plan: ChildActorPlan, incarnation: int) -> None:
+        name, process = plan.spec.name, self._addresses[plan.spec.carrier_name]
         own = self._owner.identity
         identity = ActorIdentity(cluster=own.cluster, name=name, incarnation=incarnation, log_level=own.log_level)
-        self._addresses[name] = CarriedAddress(process=process, name=name)
+        self._addresses[name] = CarriedAddress(carrier_address=process, name=name)
         first_message = plan.first_message(incarnation)
-        self._owner.post(
+        self._owner.queue_message(
             process, CreateCarriedActor(identity=identity, actor_class=plan.actor_class, first_message=first_message)
         )
 
     def _kill_child(self, name: str, incarnation: int) -> None:
         if isinstance(address := self._addresses.get(name), CarriedAddress):
             self._owner.log.warning("actor %s has to end at once: %s", name, self.state.children[name].reason)
-            self._owner.post(address.process, DiscardCarriedActor(name=name, incarnation=incarnation))
+            self._owner.queue_message(address.carrier_address, DiscardCarriedActor(name=name, incarnation=incarnation))
             return
         if process := self._processes.get(name):
             self._owner.log.warning("actor %s (pid %d) missed its deadline: killed", name, process.process.pid)

@@ -135,7 +135,7 @@ def get_newest_child_pid(owner: Any) -> int:
     return int(owner._myRef._child_procs[-1].childProc.pid)  # noqa: SLF001 - see above
 
 
-def has_delivered_all(owner: Any, address: ActorAddress) -> bool:
+def has_delivered_all_messages(owner: Any, address: ActorAddress) -> bool:
     """Return whether all messages from an actor to an address have been delivered."""
     transport = getattr(owner._myRef, "transport", None)  # noqa: SLF001 - Thespian has no public function for it
     return transport is None or not transport.has_pending_message(address)
@@ -164,11 +164,11 @@ class ActorEnvironment:
     """The function that returns the seconds for which this process has been busy since it started."""
     measure_longest_cpu_wait_s: Callable[[int], float] = measure_longest_cpu_wait_s
     """The function that returns how long a member has waited for a CPU since its start."""
-    has_delivered_all: Callable[[Any, ActorAddress], bool] = has_delivered_all
+    has_delivered_all_messages: Callable[[Any, ActorAddress], bool] = has_delivered_all_messages
     set_title: Callable[[str], None] = setproctitle
     """The function that sets the title of the actor's process, for ps and top."""
     log_to_stderr: Callable[[str], None] = log_to_stderr
 
-    def make(self, adapter: Callable[P, Adapter], /, *args: P.args, **kwargs: P.kwargs) -> Adapter:
+    def create_adapter(self, adapter: Callable[P, Adapter], /, *args: P.args, **kwargs: P.kwargs) -> Adapter:
         """Create an adapter, such as a timer, a mailbox, a thread or a connection."""
         return adapter(*args, **kwargs)

@@ -18,11 +18,11 @@ MAX_PENDING_EVENTS = 1000
 Older ones are dropped, and an event records how many.
 """
 
-RETRY_S = 1.0
+WRITE_RETRY_INTERVAL_S = 1.0
 WAKE_KEY = "events"
 
 
-class EventRing:
+class EventRecorder:
     """Writes the events of an actor, and of what it supervises, to the actor's event log file."""
 
     def __init__(self, owner: TreeActor, path: Path) -> None:
@@ -62,7 +62,7 @@ class EventRing:
             while self._unconfirmed_events or self._pending_events:
                 self._write_next_batch()
         except OSError as error:
-            self._retry_at = now + RETRY_S
+            self._retry_at = now + WRITE_RETRY_INTERVAL_S
             self._owner.wake_at(WAKE_KEY, self._retry_at)
             if not had_failed:
                 self._owner.log.error("cannot write events to %s: %s", self._log.path, error.strerror or error)  # noqa: TRY400 - a full disk is no bug
@@ -72,7 +72,7 @@ class EventRing:
             bounded.write_with_timeout(self._log.path, self._log.append, self._unconfirmed_events)
             self._unconfirmed_events = ()
             return
-        events = (*self._iter_loss_event(), *self._pending_events)
+        events = (*self._iter_dropped_events_notice(), *self._pending_events)
         try:
             bounded.write_with_timeout(self._log.path, self._log.append, events)
         except UnresponsiveError:
@@ -82,7 +82,7 @@ class EventRing:
         self._pending_events.clear()
         self._dropped_count = 0
 
-    def _iter_loss_event(self) -> Iterator[Event]:
+    def _iter_dropped_events_notice(self) -> Iterator[Event]:
         if self._dropped_count:
             yield Event(
                 at=self._pending_events[0].at,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from quaestor_actors.actors.base import TreeActor
-from quaestor_actors.actors.messages.supervision import PortReported
+from quaestor_actors.actors.messages.supervision import ListenStatusReported
 from quaestor_actors.errors import ConflictError, OperationError
 
 WAKE_KEY = "listen"
@@ -50,4 +50,4 @@ class PortListener:
         else:
             self._owner.log.info("listening at %s", self._address)
         name = self._owner.identity.name
-        self._owner.send(self._owner.parent, PortReported(name=name, address=self._address, error=problem))
+        self._owner.send(self._owner.parent, ListenStatusReported(name=name, address=self._address, error=problem))

@@ -29,14 +29,14 @@ from quaestor_actors.util.directory_names import resolve_release_directory
 DELIVERY_TIMEOUT_S = 5.0
 """The seconds for which messages wait for an actor that is not running before they are undelivered."""
 
-RETRY_S = 0.2
+LOOKUP_RETRY_INTERVAL_S = 0.2
 ADDRESS_CACHE_S = 1.0
 """The seconds for which a recipient's address is cached.
 
 A replaced actor may lose messages meanwhile.
 """
 
-_USER_WAKE_PREFIX = "own "
+_USER_WAKE_KEY_PREFIX = "own "
 _LOOKUP_WAKE_KEY = "find"
 
 
@@ -89,9 +89,9 @@ class UserActor(ProcessActor):
     def on_wake(self, key: str) -> None:
         """Pass an expired timer on to the user's object, or retry the lookups of recipients' addresses."""
         if key == _LOOKUP_WAKE_KEY:
-            self._repeat_lookups()
+            self._retry_address_lookups()
         else:
-            self._actor.on_wake(key.removeprefix(_USER_WAKE_PREFIX))
+            self._actor.on_wake(key.removeprefix(_USER_WAKE_KEY_PREFIX))
 
     def _start(self, message: StartUserActor, sender: ActorAddress) -> None:
         self.begin(message.identity, sender)
@@ -105,7 +105,7 @@ class UserActor(ProcessActor):
     def _deliver_envelope(self, envelope: ActorEnvelope, address: ActorAddress) -> None:
         if envelope.to != self.name:
             # The address belonged to another actor before.
-            self._refuse_unprocessed(envelope, address, f"{envelope.to} is no longer at this address")
+            self._refuse_unprocessed_message(envelope, address, f"{envelope.to} is no longer at this address")
             return
         sender = Sender(name=envelope.sender, address=address, request_id=envelope.request_id)
         try:
@@ -127,10 +127,10 @@ class UserActor(ProcessActor):
         While this actor ends, it refuses messages, which leaves them for its next incarnation.
         """
         if self._is_ending and isinstance(message, ActorEnvelope):
-            self._refuse_unprocessed(message, sender, f"{self.name} is ending")
+            self._refuse_unprocessed_message(message, sender, f"{self.name} is ending")
         return super().receiveMessage(message, sender)
 
-    def _refuse_unprocessed(self, envelope: ActorEnvelope, sender: ActorAddress, reason: str) -> None:
+    def _refuse_unprocessed_message(self, envelope: ActorEnvelope, sender: ActorAddress, reason: str) -> None:
         if envelope.request_id:
             self.send(sender, ActorMessageRefused(request_id=envelope.request_id, reason=reason, is_untouched=True))
 
@@ -169,7 +169,7 @@ class UserActor(ProcessActor):
 
     def wake_in(self, seconds: float | None, key: str) -> None:
         """Schedule a call of the user's `on_wake` after a delay; see `Actor.wake_in`."""
-        self.wake_at(_USER_WAKE_PREFIX + key, None if seconds is None else self.env.clock() + seconds)
+        self.wake_at(_USER_WAKE_KEY_PREFIX + key, None if seconds is None else self.env.clock() + seconds)
 
     def finish(self) -> None:
         """End this actor gracefully; see `Actor.finish`."""
@@ -197,9 +197,9 @@ class UserActor(ProcessActor):
         self._lookup_count += 1
         recipient.request_id = f"{self._lookup_count} {name}"
         # If the actor that should answer ends, the answer is lost.
-        recipient.next_lookup_at = self.env.clock() + ADDRESS_CACHE_S + RETRY_S
+        recipient.next_lookup_at = self.env.clock() + ADDRESS_CACHE_S + LOOKUP_RETRY_INTERVAL_S
         self.send(self.parent, FindActor(request_id=recipient.request_id, name=name))
-        self._schedule_lookups()
+        self._schedule_address_lookups()
 
     def _handle_lookup_result(self, found: FindActorReply) -> None:
         name = found.request_id.partition(" ")[2]
@@ -218,12 +218,12 @@ class UserActor(ProcessActor):
             for _, payload in unsent:
                 self._send_envelope(found.name, found.address, payload)
         elif found.standing.trouble is ActorProblem.AWAY:
-            recipient.last_error, recipient.next_lookup_at = found.standing.reason, now + RETRY_S
+            recipient.last_error, recipient.next_lookup_at = found.standing.reason, now + LOOKUP_RETRY_INTERVAL_S
         else:
             self._give_up_delivery(name, recipient, found.standing.reason)
-        self._schedule_lookups()
+        self._schedule_address_lookups()
 
-    def _repeat_lookups(self) -> None:
+    def _retry_address_lookups(self) -> None:
         now = self.env.clock()
         for name, recipient in list(self._recipients.items()):
             if recipient.next_lookup_at is None or recipient.next_lookup_at > now:
@@ -232,14 +232,14 @@ class UserActor(ProcessActor):
                 self._give_up_delivery(name, recipient, f"{recipient.last_error}, for {DELIVERY_TIMEOUT_S:g} s")
             else:
                 self._look_up_recipient(name, recipient)
-        self._schedule_lookups()
+        self._schedule_address_lookups()
 
     def _give_up_delivery(self, name: str, recipient: _Recipient, reason: str) -> None:
         del self._recipients[name]
         for message, _ in recipient.unsent_messages:
             self._actor.on_undelivered(Undelivered(to=name, message=message, reason=reason))
 
-    def _schedule_lookups(self) -> None:
+    def _schedule_address_lookups(self) -> None:
         times = [
             recipient.next_lookup_at for recipient in self._recipients.values() if recipient.next_lookup_at is not None
         ]

@@ -9,7 +9,7 @@ import heapq
 from collections.abc import Hashable, Iterator
 from itertools import count
 
-_MAX_SPARE_ENTRIES = 64
+_MAX_STALE_HEAP_ENTRIES = 64
 """The number of outdated heap entries, beyond one for each key, above which the heap is rebuilt."""
 
 
@@ -34,14 +34,14 @@ class WakeupQueue:
             del self._times[key]
             return
         self._times[key] = at
-        if len(self._heap) > 2 * len(self._times) + _MAX_SPARE_ENTRIES:
+        if len(self._heap) > 2 * len(self._times) + _MAX_STALE_HEAP_ENTRIES:
             self._heap = [(time, next(self._sequence_numbers), other) for other, time in self._times.items()]
             heapq.heapify(self._heap)
         else:
             heapq.heappush(self._heap, (at, next(self._sequence_numbers), key))
 
     @property
-    def earliest(self) -> float | None:
+    def earliest_time(self) -> float | None:
         """The earliest wakeup time, or None if the queue is empty."""
         while self._heap and self._times.get(self._heap[0][2]) != self._heap[0][0]:
             heapq.heappop(self._heap)
@@ -53,7 +53,7 @@ class WakeupQueue:
         The caller may change times meanwhile.
         """
         due = []
-        while (at := self.earliest) is not None and at <= now:
+        while (at := self.earliest_time) is not None and at <= now:
             due.append((heapq.heappop(self._heap)[2], at))
         for key, at in due:
             # What the caller did for another key may have changed this one.

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from quaestor_actors.actors.messages.view import ActorView, TreeView
-from quaestor_actors.chaos.plan import FaultTarget
+from quaestor_actors.chaos.plan import FaultTargetRole
 from quaestor_actors.chaos.processes import ProcessSnapshot
 from quaestor_actors.core.agent.group import list_member_names
 from quaestor_actors.core.member_name import MemberName
@@ -30,12 +30,12 @@ BALANCER_CHECK_DELAY_S = 1.0
 
 See docs/balancer.md.
 """
-MAX_ANSWER_GAP_S = 5.0
+MAX_DISCOVERY_OUTAGE_S = 5.0
 """The most seconds that clients may go without a discovery answer, unless a fault affects the balancer."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ClientAnswer:
+class DiscoveryAnswer:
     """The balancer's answer to one discovery request of the chaos client."""
 
     asked_at: float
@@ -58,23 +58,23 @@ class StaleAnswerChecker:
         Args:
             response_timeout_s: the balancer omits a location that does not answer it within this time.
         """
-        self._max_hung_s = MAX_STALE_ANSWER_S + BALANCER_CHECK_DELAY_S + response_timeout_s
+        self._max_hung_answer_age_s = MAX_STALE_ANSWER_S + BALANCER_CHECK_DELAY_S + response_timeout_s
         self._live_ports: frozenset[int] = frozenset()
-        self._dead_since: dict[int, float] = {}
-        self._hung_since: dict[int, float] = {}
-        self._pending_answers: deque[ClientAnswer] = deque()
+        self._dead_since_by_port: dict[int, float] = {}
+        self._hung_since_by_port: dict[int, float] = {}
+        self._unchecked_answers: deque[DiscoveryAnswer] = deque()
         self.checks_valid_since = -math.inf
         """The time from which the balancer's answers must be correct again after a fault.
 
         An earlier death counts from this time.
         """
 
-    def add_answer(self, answer: ClientAnswer) -> None:
+    def add_answer(self, answer: DiscoveryAnswer) -> None:
         """Queue a balancer's answer, to be checked against the next process snapshot."""
-        for port in answer.ports - self._live_ports - self._dead_since.keys() - self._hung_since.keys():
+        for port in answer.ports - self._live_ports - self._dead_since_by_port.keys() - self._hung_since_by_port.keys():
             # In no snapshot yet: a new member's port, or one without a process.
-            self._dead_since[port] = answer.asked_at
-        self._pending_answers.append(answer)
+            self._dead_since_by_port[port] = answer.asked_at
+        self._unchecked_answers.append(answer)
 
     def add_snapshot(self, snapshot: ProcessSnapshot) -> list[str]:
         """Record a process snapshot, check the answers from before it, and return the violations."""
@@ -82,25 +82,25 @@ class StaleAnswerChecker:
         running = frozenset(each.port for each in members if each.port and not each.is_stopped)
         hung = frozenset(each.port for each in members if each.port) - running
         for port in self._live_ports - running - hung:
-            self._dead_since.setdefault(port, snapshot.at)
+            self._dead_since_by_port.setdefault(port, snapshot.at)
         for port in hung:
-            self._hung_since.setdefault(port, snapshot.at)
-            self._dead_since.pop(port, None)
-        for port in self._hung_since.keys() - hung - running:
-            self._dead_since.setdefault(port, snapshot.at)
-        self._hung_since = {port: at for port, at in self._hung_since.items() if port in hung}
-        self._dead_since = {port: at for port, at in self._dead_since.items() if port not in running}
+            self._hung_since_by_port.setdefault(port, snapshot.at)
+            self._dead_since_by_port.pop(port, None)
+        for port in self._hung_since_by_port.keys() - hung - running:
+            self._dead_since_by_port.setdefault(port, snapshot.at)
+        self._hung_since_by_port = {port: at for port, at in self._hung_since_by_port.items() if port in hung}
+        self._dead_since_by_port = {port: at for port, at in self._dead_since_by_port.items() if port not in running}
         self._live_ports = running
         violations: list[str] = []
-        while self._pending_answers and self._pending_answers[0].answered_at < snapshot.at:
-            violations.extend(self._check_answer(self._pending_answers.popleft()))
+        while self._unchecked_answers and self._unchecked_answers[0].answered_at < snapshot.at:
+            violations.extend(self._check_answer(self._unchecked_answers.popleft()))
         return violations
 
-    def _check_answer(self, answer: ClientAnswer) -> list[str]:
+    def _check_answer(self, answer: DiscoveryAnswer) -> list[str]:
         violations = []
         for how, since_by_port, limit_s in (
-            ("dead", self._dead_since, MAX_STALE_ANSWER_S),
-            ("hung", self._hung_since, self._max_hung_s),
+            ("dead", self._dead_since_by_port, MAX_STALE_ANSWER_S),
+            ("hung", self._hung_since_by_port, self._max_hung_answer_age_s),
         ):
             for port in answer.ports & since_by_port.keys():
                 age_s = answer.asked_at - max(since_by_port[port], self.checks_valid_since)
@@ -128,7 +128,7 @@ def describe_duplicate_members(before: ProcessSnapshot, now: ProcessSnapshot) ->
     ]
 
 
-def list_services(spec: ClusterSpec) -> list[str]:
+def list_discoverable_services(spec: ClusterSpec) -> list[str]:
     """Return the services that clients can ask for."""
     return sorted({service for agent in _list_managed_agents(spec) for service in _list_registered_services(agent)})
 
@@ -158,7 +158,7 @@ def explain_unhealthy_cluster(
         _find_member_problem(spec, tree, snapshot)
         or _find_process_problem(tree, snapshot)
         or _find_registry_problem(tree)
-        or (_find_answer_problem(spec, tree, answers) if answers is not None else None)
+        or (_find_discovery_problem(spec, tree, answers) if answers is not None else None)
     )
 
 
@@ -191,13 +191,13 @@ def _find_process_problem(tree: TreeView, snapshot: ProcessSnapshot) -> str | No
         return f"{many[0]} runs {counted[many[0]]} times"
     if stopped := [each for each in snapshot.processes if each.is_stopped]:
         return f"{stopped[0]} is stopped"
-    for role in (FaultTarget.LAUNCHER, FaultTarget.ACTOR_SYSTEM):
+    for role in (FaultTargetRole.LAUNCHER, FaultTargetRole.ACTOR_SYSTEM):
         if not snapshot.filter_by_role(role):
             return f"the {role} does not run"
     # Until a new launcher has adopted the actors, the parent is init or another subreaper.
     (launcher,), (system,) = (
-        snapshot.filter_by_role(FaultTarget.LAUNCHER),
-        snapshot.filter_by_role(FaultTarget.ACTOR_SYSTEM),
+        snapshot.filter_by_role(FaultTargetRole.LAUNCHER),
+        snapshot.filter_by_role(FaultTargetRole.ACTOR_SYSTEM),
     )
     if system.parent_pid != launcher.pid:
         return f"{system} belongs to pid {system.parent_pid}, not to {launcher}"
@@ -222,8 +222,8 @@ def _find_registry_problem(tree: TreeView) -> str | None:
     return None
 
 
-def _find_answer_problem(spec: ClusterSpec, tree: TreeView, answers: Mapping[str, frozenset[int]]) -> str | None:
-    for service in list_services(spec):
+def _find_discovery_problem(spec: ClusterSpec, tree: TreeView, answers: Mapping[str, frozenset[int]]) -> str | None:
+    for service in list_discoverable_services(spec):
         agents = {
             agent.agent_type for agent in _list_managed_agents(spec) if service in _list_registered_services(agent)
         }

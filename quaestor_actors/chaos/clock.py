@@ -21,7 +21,7 @@ class AdjustableClock:
         self.path = path
         path.write_bytes(_OFFSET_FORMAT.pack(0.0))
 
-    def set_ahead(self, seconds: float) -> None:
+    def set_offset(self, seconds: float) -> None:
         """Set the clock's offset from the machine's time in seconds, which may be negative."""
         with self.path.open("r+b") as file:
             file.write(_OFFSET_FORMAT.pack(seconds))

@@ -23,25 +23,25 @@ from quaestor_actors.adapters.machine import systemd
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.chaos.clock import AdjustableClock
-from quaestor_actors.chaos.configuration import ENDED_JOBS_FILE, ConfigurationCopy, copy_configuration
-from quaestor_actors.chaos.disk import FILLER_NAME, Disk, make_disk
-from quaestor_actors.chaos.plan import FaultNotPossibleError, FaultTarget
+from quaestor_actors.chaos.configuration import PREMATURE_EXITS_FILE, ConfigurationCopy, copy_configuration
+from quaestor_actors.chaos.disk import DISK_FILLER_FILE_NAME, FillableDisk, make_disk
+from quaestor_actors.chaos.plan import FaultNotPossibleError, FaultTargetRole
 from quaestor_actors.chaos.processes import ClusterIdentity, ObservedProcess, ProcessSnapshot, scan_processes
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.errors import OperationError, QuaestorError
 from quaestor_actors.util import system_calls
 
-_LAUNCH_CODE = (
+_LAUNCHER_BOOTSTRAP_CODE = (
     "import sys; from quaestor_actors.chaos.clock import install_wall_clock; install_wall_clock(sys.argv.pop(1)); "
     "from quaestor_actors.cli.main import main; main()"
 )
-_EXCLUDED_VARIABLES = frozenset({COOKIE_VARIABLE, "QUAESTOR_LOGFILE_SUFFIX", *systemd.NOTIFY_VARIABLES})
+_UNINHERITED_ENV_VARIABLES = frozenset({COOKIE_VARIABLE, "QUAESTOR_LOGFILE_SUFFIX", *systemd.NOTIFY_VARIABLES})
 """The environment variables that the test cluster does not inherit.
 
 It has its own cookie, and no service manager.
 """
-STOP_TIMEOUT_S = 60.0
+CLUSTER_STOP_TIMEOUT_S = 60.0
 _SUSPEND_TIMEOUT_S = 2.0
 _KILL_ATTEMPTS = 50
 _KILL_RETRY_DELAY_S = 0.1
@@ -59,7 +59,7 @@ class ChaosCluster:
         *,
         environ: Mapping[str, str],
         fetch_tree: Callable[[Path], TreeView],
-        make_disk: Callable[[Path], Disk] = make_disk,
+        make_disk: Callable[[Path], FillableDisk] = make_disk,
     ) -> None:
         """Prepare the test cluster's directories and configuration without starting it.
 
@@ -85,13 +85,13 @@ class ChaosCluster:
                 original, configuration, name=self.name, environ=environ
             )
             (self.directory / "disk").mkdir()
-            self.disk: Disk = make_disk(self.directory / "disk")
+            self.disk: FillableDisk = make_disk(self.directory / "disk")
         except BaseException:
             shutil.rmtree(self.directory)
             raise
         self.clock = AdjustableClock(self.directory / "clock")
         self.runtime_root = self.disk.path / "run"
-        self._environment = {key: value for key, value in environ.items() if key not in _EXCLUDED_VARIABLES} | {
+        self._environment = {key: value for key, value in environ.items() if key not in _UNINHERITED_ENV_VARIABLES} | {
             "QUAESTOR_RUNTIME_DIR": str(self.runtime_root),
             "QUAESTOR_LOG_DIR": str(self.disk.path / "log"),
             "QUAESTOR_SECRETS_DIR": str(self.directory / "secrets"),
@@ -104,10 +104,10 @@ class ChaosCluster:
         return self
 
     def __exit__(self, *_: object) -> None:
-        """End all processes, and remove the directory unless `keep_evidence` was called."""
+        """End all processes, and remove the directory unless `save_logs_and_state` was called."""
         self.kill_all()
         self.disk.remove()
-        if not self.evidence_directory.exists():
+        if not self.saved_state_directory.exists():
             shutil.rmtree(self.directory)
 
     # The launcher
@@ -125,7 +125,7 @@ class ChaosCluster:
                     sys.executable,
                     "-P",
                     "-c",
-                    _LAUNCH_CODE,
+                    _LAUNCHER_BOOTSTRAP_CODE,
                     str(self.clock.path),
                     "cluster",
                     "-c",
@@ -151,7 +151,7 @@ class ChaosCluster:
         """
         return None if self._launcher is None else self._launcher.poll()
 
-    def wait_for_exit(self, timeout_s: float = STOP_TIMEOUT_S) -> int | None:
+    def wait_for_exit(self, timeout_s: float = CLUSTER_STOP_TIMEOUT_S) -> int | None:
         """Wait for the launcher to exit, and return its exit code or None on timeout."""
         if self._launcher is None:
             return None
@@ -184,13 +184,13 @@ class ChaosCluster:
     # The evidence after a failed run
 
     @property
-    def evidence_directory(self) -> Path:
+    def saved_state_directory(self) -> Path:
         """The directory in which logs and state are saved after a failed chaos run."""
         return self.directory / "evidence"
 
-    def keep_evidence(self) -> Path:
+    def save_logs_and_state(self) -> Path:
         """Save the logs and state for debugging, and return the cluster's directory, which contains them."""
-        shutil.copytree(self.disk.path, self.evidence_directory, ignore=_select_ignored_files)
+        shutil.copytree(self.disk.path, self.saved_state_directory, ignore=_select_files_not_to_save)
         return self.directory
 
     # The state of the cluster
@@ -199,7 +199,7 @@ class ChaosCluster:
         """Return all processes of the cluster."""
         return scan_processes(self._identity, self.launcher_pid)
 
-    def find_process(self, role: FaultTarget, index: int) -> ObservedProcess:
+    def find_process(self, role: FaultTargetRole, index: int) -> ObservedProcess:
         """Return the process at `index` among the running processes that have the given role.
 
         Raises:
@@ -207,22 +207,22 @@ class ChaosCluster:
         """
         snapshot = self.scan_processes()
         found = snapshot.filter_by_role(role)
-        if role is FaultTarget.REGISTRY and not found:
+        if role is FaultTargetRole.REGISTRY and not found:
             # Without etcd, it runs beside the supervisors.
-            found = snapshot.filter_by_role(FaultTarget.AGENT)
+            found = snapshot.filter_by_role(FaultTargetRole.AGENT)
         if not found:
             raise FaultNotPossibleError(f"no {role} runs now")
         return found[index % len(found)]
 
-    def read_ended_jobs(self) -> list[str]:
+    def read_premature_child_exits(self) -> list[str]:
         """Return the test member's reports of child processes that ended before the member itself."""
-        file = self.config_copy.directory / ENDED_JOBS_FILE
+        file = self.config_copy.directory / PREMATURE_EXITS_FILE
         return file.read_text(encoding="utf-8").splitlines() if file.exists() else []
 
     def fetch_status(self) -> TreeView | None:
         """Return the status that the test cluster reports, or None if it does not answer."""
         directory = self.runtime_root / self.name
-        if not runtime_directory.is_running(directory):
+        if not runtime_directory.is_cluster_running(directory):
             return None
         try:
             return self._fetch_tree(directory)
@@ -267,11 +267,11 @@ class ChaosCluster:
                 os.kill(self._launcher.pid, signal.SIGHUP)
 
 
-def _select_ignored_files(directory: str, names: list[str]) -> set[str]:
+def _select_files_not_to_save(directory: str, names: list[str]) -> set[str]:
     """Return the files to skip when logs and state are saved: the cookie, the disk filler and sockets."""
     paths = {name: Path(directory) / name for name in names}
     return {
         name
         for name, path in paths.items()
-        if name in {"cookie", FILLER_NAME} or not (path.is_dir() or path.is_file()) or path.is_symlink()
+        if name in {"cookie", DISK_FILLER_FILE_NAME} or not (path.is_dir() or path.is_file()) or path.is_symlink()
     }

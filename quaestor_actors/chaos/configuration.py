@@ -19,8 +19,8 @@ import yaml
 
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, find_config_directory, load_cluster
 from quaestor_actors.config.keys.variables import expand_variables
-from quaestor_actors.config.locate import select_config_file, select_leading_file
-from quaestor_actors.config.store import has_etcd_client
+from quaestor_actors.config.locate import select_config_file, select_main_config_file
+from quaestor_actors.config.store import is_etcd_client_installed
 from quaestor_actors.config.yaml.document import read_document
 from quaestor_actors.config.yaml.lists import expand_port_ranges, to_list_node
 from quaestor_actors.config.yaml.loader import PLAIN_TAG, LimitedYamlLoader
@@ -31,18 +31,18 @@ from quaestor_actors.errors import ConfigError, OperationError
 from quaestor_actors.util import ports
 from quaestor_actors.util.etcd_program import find_any_etcd
 
-ENDED_JOBS_FILE = "ended-jobs"
+PREMATURE_EXITS_FILE = "ended-jobs"
 """The file in which the test member `Jobs` reports child processes that ended too early."""
 _LOWEST_PORT, _HIGHEST_PORT = 10_000, 29_999
 """The range of ports for the test cluster. It lies below the range from which the kernel assigns ports."""
 
-_CLUSTER_OVERRIDES = {
+_CLUSTER_CONFIG_OVERRIDES = {
     "heartBeatIntervalSeconds": "1",
     "memberResponseTimeOutSeconds": "2",
     "memberMaxShutdownTimeSeconds": "5",
     "logLevel": "info",
 }
-_AGENT_OVERRIDES = {
+_AGENT_CONFIG_OVERRIDES = {
     "backoffInitialSeconds": "0.1",
     "backoffMaxSeconds": "1",
     "drainSeconds": "2",
@@ -54,7 +54,7 @@ _AGENT_OVERRIDES = {
 Short delays keep the steps short, and `Kill` ensures that no member outlives the run.
 """
 
-_FILE_KEYS = frozenset(
+_PATH_VALUED_KEYS = frozenset(
     {
         "workingdirectory",
         "certificate",
@@ -65,7 +65,7 @@ _FILE_KEYS = frozenset(
         "storepasswordfile",
     }
 )
-_ETCD_AGENT = """
+_ETCD_AGENT_YAML = """
 agentType: KeyValueStore
 ports: [0]
 commandLineArguments: "--unsafe-no-fsync --heartbeat-interval 50 --election-timeout 500 --log-level warn"
@@ -74,7 +74,7 @@ commandLineArguments: "--unsafe-no-fsync --heartbeat-interval 50 --election-time
 
 It soon has a leader.
 """
-_JOBS_AGENT = """
+_JOBS_AGENT_YAML = """
 agentType: Jobs
 executablePath: {python}
 commandLineArguments: "-m quaestor_actors.chaos.jobs {ended_jobs}"
@@ -127,19 +127,19 @@ def copy_configuration(
     spec = loaded.spec
     _refuse_foreign_etcd(spec, found)
     has_etcd = any(agent.agent_type == KEY_VALUE_STORE for agent in spec.agents)
-    program = find_any_etcd(search_path=environ.get("PATH", os.defpath)) if has_etcd_client() else None
+    program = find_any_etcd(search_path=environ.get("PATH", os.defpath)) if is_etcd_client_installed() else None
     adds_etcd = original is None and not has_etcd and program is not None
     editor = _ConfigurationEditor(spec, found, directory)
     root = _inline_included_agents(
-        _read_document(select_leading_file(found, CLUSTER_FILE), environ), loaded.included_files, environ
+        _read_expanded_yaml(select_main_config_file(found, CLUSTER_FILE), environ), loaded.included_files, environ
     )
-    extra_agents = [_ETCD_AGENT] if adds_etcd else []
+    extra_agents = [_ETCD_AGENT_YAML] if adds_etcd else []
     if original is None:
-        extra_agents.append(_JOBS_AGENT.format(python=sys.executable, ended_jobs=directory / ENDED_JOBS_FILE))
+        extra_agents.append(_JOBS_AGENT_YAML.format(python=sys.executable, ended_jobs=directory / PREMATURE_EXITS_FILE))
     cluster_file = editor.rewrite_cluster_file(root, name, extra_agents=extra_agents)
     (directory / CLUSTER_FILE).write_text(cluster_file, encoding="utf-8")
     if (balancer_file := select_config_file(found, LOAD_BALANCER_FILE)).exists():
-        text = editor.rewrite_balancer_file(_read_document(balancer_file, environ))
+        text = editor.rewrite_balancer_file(_read_expanded_yaml(balancer_file, environ))
         (directory / LOAD_BALANCER_FILE).write_text(text, encoding="utf-8")
     copied = load_cluster(directory, environ=environ).spec
     return ConfigurationCopy(original_directory=found, directory=directory, spec=copied, cluster_file_text=cluster_file)
@@ -171,68 +171,68 @@ class _ConfigurationEditor:
 
     def rewrite_cluster_file(self, root: yaml.MappingNode, name: str, *, extra_agents: Iterable[str]) -> str:
         """Return the cluster's configuration text adapted for the chaos run, with `extra_agents` added."""
-        config = _ensure_mapping(root, "clusterConfig")
-        for key, value in {"name": name, **_CLUSTER_OVERRIDES}.items():
-            _set_value(config, key, value)
+        config = _ensure_yaml_mapping(root, "clusterConfig")
+        for key, value in {"name": name, **_CLUSTER_CONFIG_OVERRIDES}.items():
+            _set_yaml_value(config, key, value)
         self._make_paths_absolute(config)
-        for section in (_get_value(root, "loadBalancerConfig"), _get_value(root, "serverConfig")):
+        for section in (_get_yaml_value(root, "loadBalancerConfig"), _get_yaml_value(root, "serverConfig")):
             if isinstance(section, yaml.MappingNode):
-                self._edit_balancer(section)
-        if isinstance(defaults := _get_value(root, "agentDefaults"), yaml.MappingNode):
+                self._edit_balancer_section(section)
+        if isinstance(defaults := _get_yaml_value(root, "agentDefaults"), yaml.MappingNode):
             self._make_paths_absolute(defaults)
-        agents = _get_value(root, "agents")
+        agents = _get_yaml_value(root, "agents")
         if isinstance(agents, yaml.CollectionNode):
             # A copy of a job would do the real one's work a second time.
-            jobs = [agent for _, agent in _list_agent_nodes(agents) if _get_value(agent, "schedule") is not None]
+            jobs = [agent for _, agent in _list_agent_nodes(agents) if _get_yaml_value(agent, "schedule") is not None]
             is_list = isinstance(agents, yaml.SequenceNode)
             agents.value = [each for each in agents.value if (each if is_list else each[1]) not in jobs]
         if isinstance(agents, yaml.SequenceNode):
             agents.value += [yaml.compose(text, Loader=LimitedYamlLoader) for text in extra_agents]
         for agent_type, agent in _list_agent_nodes(agents):
-            self._edit_agent(agent, agent_type)
-        return _serialize(root)
+            self._edit_agent_section(agent, agent_type)
+        return _serialize_yaml(root)
 
     def rewrite_balancer_file(self, root: yaml.MappingNode) -> str:
         """Return the balancer's configuration text adapted for the chaos run."""
-        self._edit_balancer(_ensure_mapping(root, "loadBalancerConfig"))
-        for _, agent in _list_agent_nodes(_get_value(root, "agents")):
+        self._edit_balancer_section(_ensure_yaml_mapping(root, "loadBalancerConfig"))
+        for _, agent in _list_agent_nodes(_get_yaml_value(root, "agents")):
             self._remap_ports(agent)
             self._make_paths_absolute(agent)
-        return _serialize(root)
+        return _serialize_yaml(root)
 
-    def _edit_balancer(self, config: yaml.MappingNode) -> None:
+    def _edit_balancer_section(self, config: yaml.MappingNode) -> None:
         self._make_paths_absolute(config)
         if self._balancer_port is not None:
-            _set_value(config, "port", str(self._remap_port(self._balancer_port)))
-        for section in (_get_value(config, "xds"), _get_value(config, "dns")):
+            _set_yaml_value(config, "port", str(self._remap_port(self._balancer_port)))
+        for section in (_get_yaml_value(config, "xds"), _get_yaml_value(config, "dns")):
             if isinstance(section, yaml.MappingNode):
-                _set_value(section, "port", str(next(self._unused_ports)))
+                _set_yaml_value(section, "port", str(next(self._unused_ports)))
 
-    def _edit_agent(self, agent: yaml.MappingNode, agent_type: str) -> None:
+    def _edit_agent_section(self, agent: yaml.MappingNode, agent_type: str) -> None:
         spec = self._agents_by_type.get(agent_type, AgentSpec(agent_type=agent_type))
         self._make_paths_absolute(agent)
         if spec.is_builtin_balancer:
-            if _get_value(agent, "ports") is None and self._balancer_port is not None:
-                _set_value(agent, "ports", f"[{self._balancer_port}]")
+            if _get_yaml_value(agent, "ports") is None and self._balancer_port is not None:
+                _set_yaml_value(agent, "ports", f"[{self._balancer_port}]")
             self._remap_ports(agent)
             return
-        if (agent_type != KEY_VALUE_STORE or _get_value(agent, "executablePath")) and spec.executable is not None:
-            _set_value(agent, "executablePath", spec.executable)
-        for key, value in _AGENT_OVERRIDES.items():
-            _set_value(agent, key, value)
+        if (agent_type != KEY_VALUE_STORE or _get_yaml_value(agent, "executablePath")) and spec.executable is not None:
+            _set_yaml_value(agent, "executablePath", spec.executable)
+        for key, value in _AGENT_CONFIG_OVERRIDES.items():
+            _set_yaml_value(agent, key, value)
         if agent_type == KEY_VALUE_STORE:
-            if _get_value(agent, "ports") is None:
-                _set_value(agent, "ports", "[2379]")
-            _set_value(agent, "dataDirectory", str(self._directory / "etcd-data"))
-            if _get_value(agent, "executablePath") is None:
-                _set_value(agent, "peerPort", str(next(self._unused_ports)))
+            if _get_yaml_value(agent, "ports") is None:
+                _set_yaml_value(agent, "ports", "[2379]")
+            _set_yaml_value(agent, "dataDirectory", str(self._directory / "etcd-data"))
+            if _get_yaml_value(agent, "executablePath") is None:
+                _set_yaml_value(agent, "peerPort", str(next(self._unused_ports)))
         self._remap_ports(agent)
 
     def _remap_ports(self, agent: yaml.MappingNode) -> None:
-        given = _get_value(agent, "ports")
+        given = _get_yaml_value(agent, "ports")
         if given is not None and not is_null(given):
             ports = ", ".join(str(self._remap_port(int(each.value))) for each in expand_port_ranges(given).value)
-            _set_value(agent, "ports", f"[{ports}]")
+            _set_yaml_value(agent, "ports", f"[{ports}]")
 
     def _remap_port(self, port: int) -> int:
         if port not in self._new_ports_by_old:
@@ -242,10 +242,10 @@ class _ConfigurationEditor:
     def _make_paths_absolute(self, section: yaml.MappingNode) -> None:
         """Make the relative paths in a YAML section absolute, based on the original directory."""
         for key, value in section.value:
-            if key.value.casefold() in _FILE_KEYS and isinstance(value, yaml.ScalarNode) and value.value:
+            if key.value.casefold() in _PATH_VALUED_KEYS and isinstance(value, yaml.ScalarNode) and value.value:
                 value.value = str(self._original_directory.resolve() / value.value)
-        if isinstance(files := to_list_node(_get_value(section, "envFile") or section), yaml.SequenceNode):
-            _set_value(
+        if isinstance(files := to_list_node(_get_yaml_value(section, "envFile") or section), yaml.SequenceNode):
+            _set_yaml_value(
                 section,
                 "envFile",
                 json.dumps([str(self._original_directory.resolve() / each.value) for each in files.value]),
@@ -265,7 +265,7 @@ def _iter_free_ports() -> Iterator[int]:
             yield port
 
 
-class _Dumper(yaml.SafeDumper):
+class _QuotePreservingDumper(yaml.SafeDumper):
     """A YAML dumper that quotes only the strings that were quoted in the input.
 
     It is for documents that our loader has read.
@@ -274,8 +274,8 @@ class _Dumper(yaml.SafeDumper):
     resolve = LimitedYamlLoader.resolve
 
 
-def _serialize(root: yaml.MappingNode) -> str:
-    return str(yaml.serialize(root, Dumper=_Dumper, allow_unicode=True))
+def _serialize_yaml(root: yaml.MappingNode) -> str:
+    return str(yaml.serialize(root, Dumper=_QuotePreservingDumper, allow_unicode=True))
 
 
 def _inline_included_agents(
@@ -285,17 +285,17 @@ def _inline_included_agents(
     root.value = [pair for pair in root.value if pair[0].value.casefold() != "include"]
     documents = (read_document(file, ConfigReport(file=str(file))) for file in included)
     others = [expand_variables(each, environ.get, ConfigReport(file="")) for each in documents if each is not None]
-    if others or _get_value(root, "agents") is None:
+    if others or _get_yaml_value(root, "agents") is None:
         files = (each for each in (root, *others) if isinstance(each, yaml.MappingNode))
-        agents = [pair for each in files for pair in _list_agent_nodes(_get_value(each, "agents"))]
+        agents = [pair for each in files for pair in _list_agent_nodes(_get_yaml_value(each, "agents"))]
         for agent_type, agent in agents:
-            _set_value(agent, "agentType", json.dumps(agent_type))
-        _set_value(root, "agents", "[]")
+            _set_yaml_value(agent, "agentType", json.dumps(agent_type))
+        _set_yaml_value(root, "agents", "[]")
         root.value[-1][1].value = [agent for _, agent in agents]
     return root
 
 
-def _read_document(file: Path, environ: Mapping[str, str]) -> yaml.MappingNode:
+def _read_expanded_yaml(file: Path, environ: Mapping[str, str]) -> yaml.MappingNode:
     """Read a YAML file with its environment variables expanded.
 
     `load_cluster` has already checked the file.
@@ -308,18 +308,18 @@ def _read_document(file: Path, environ: Mapping[str, str]) -> yaml.MappingNode:
     return root
 
 
-def _get_value(mapping: yaml.MappingNode, name: str) -> yaml.Node | None:
+def _get_yaml_value(mapping: yaml.MappingNode, name: str) -> yaml.Node | None:
     return next((value for key, value in mapping.value if key.value.casefold() == name.casefold()), None)
 
 
-def _set_value(mapping: yaml.MappingNode, name: str, text: str) -> None:
+def _set_yaml_value(mapping: yaml.MappingNode, name: str, text: str) -> None:
     value = yaml.compose(text, Loader=LimitedYamlLoader)
     kept = [(key, old) for key, old in mapping.value if key.value.casefold() != name.casefold()]
     mapping.value = [*kept, (yaml.ScalarNode(PLAIN_TAG, name), value)]
 
 
-def _ensure_mapping(root: yaml.MappingNode, name: str) -> yaml.MappingNode:
-    found = _get_value(root, name)
+def _ensure_yaml_mapping(root: yaml.MappingNode, name: str) -> yaml.MappingNode:
+    found = _get_yaml_value(root, name)
     if not isinstance(found, yaml.MappingNode):
         found = yaml.MappingNode("tag:yaml.org,2002:map", [])
         root.value = [*((key, old) for key, old in root.value if key.value.casefold() != name.casefold())]
@@ -340,6 +340,6 @@ def _list_agent_nodes(node: yaml.Node | None) -> list[tuple[str, yaml.MappingNod
     found = []
     for name, each in pairs:
         if isinstance(each, yaml.MappingNode):
-            given = _get_value(each, "agentType")
+            given = _get_yaml_value(each, "agentType")
             found.append((str(given.value) if given is not None else name, each))
     return found

@@ -11,17 +11,17 @@ from typing import Protocol
 
 from quaestor_actors.chaos.plan import FaultNotPossibleError
 
-_SIZE = "64m"
+_TMPFS_SIZE = "64m"
 _CLONE_NEWNS = 0x00020000
 """The flag for a new mount namespace; see unshare(2)."""
 _MNT_DETACH = 2
 """The flag for a lazy unmount; see umount2(2)."""
-FILLER_NAME = "filler"
+DISK_FILLER_FILE_NAME = "filler"
 """Name of the file that fills the disk."""
-_BLOCK = bytes(65536)
+_ZERO_BLOCK = bytes(65536)
 
 
-class Disk(Protocol):
+class FillableDisk(Protocol):
     """The interface of a directory whose disk can be filled up to simulate a full disk."""
 
     path: Path
@@ -40,7 +40,7 @@ class Disk(Protocol):
         """Remove the simulated disk, and leave an ordinary writable directory."""
 
 
-class SmallDisk:
+class TmpfsDisk:
     """A small tmpfs mount that is visible only to this process and its descendants."""
 
     def __init__(self, path: Path) -> None:
@@ -58,7 +58,7 @@ class SmallDisk:
             raise OSError(error, f"unshare: {os.strerror(error)}")
         for command in (
             ["mount", "--make-rprivate", "/"],
-            ["mount", "-t", "tmpfs", "-o", f"size={_SIZE},mode=0700", "chaos", str(path)],
+            ["mount", "-t", "tmpfs", "-o", f"size={_TMPFS_SIZE},mode=0700", "chaos", str(path)],
         ):
             done = subprocess.run(command, capture_output=True, text=True, check=False)
             if done.returncode != 0:
@@ -69,7 +69,7 @@ class SmallDisk:
         file = os.open(self._filler_path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
         try:
             while True:
-                os.write(file, _BLOCK)
+                os.write(file, _ZERO_BLOCK)
         except OSError as error:
             if error.errno != errno.ENOSPC:
                 raise
@@ -89,7 +89,7 @@ class SmallDisk:
 
     @property
     def _filler_path(self) -> Path:
-        return self.path / FILLER_NAME
+        return self.path / DISK_FILLER_FILE_NAME
 
 
 class WriteProtectedDisk:
@@ -107,28 +107,28 @@ class WriteProtectedDisk:
         """
         if os.geteuid() == 0:
             raise FaultNotPossibleError("root may not mount a small disk here, and can write to protected directories")
-        self._set_mode(0o500)
+        self._set_directory_permissions(0o500)
         return "state and logs cannot be written"
 
     def free(self) -> None:
         """Make the directories writable again."""
-        self._set_mode(0o700)
+        self._set_directory_permissions(0o700)
 
     def remove(self) -> None:
         """Make the directories writable again, which is all the cleanup that this disk needs."""
         self.free()
 
-    def _set_mode(self, mode: int) -> None:
+    def _set_directory_permissions(self, mode: int) -> None:
         for directory in (*self.path.glob("run/*/agents"), *self.path.glob("log/*")):
             directory.chmod(mode)
 
 
-def make_disk(path: Path) -> Disk:
+def make_disk(path: Path) -> FillableDisk:
     """Create a tmpfs disk in an empty directory, or a write-protected fallback if mounting is denied.
 
     Call it before starting a thread.
     """
     try:
-        return SmallDisk(path)
+        return TmpfsDisk(path)
     except OSError:
         return WriteProtectedDisk(path)

@@ -20,21 +20,21 @@ import psutil
 from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.chaos.cluster import ChaosCluster
 from quaestor_actors.chaos.configuration import ConfigurationCopy
-from quaestor_actors.chaos.plan import ConfigVariant, Fault, FaultNotPossibleError, FaultTarget, PlannedFault
+from quaestor_actors.chaos.plan import ConfigVariant, FaultKind, FaultNotPossibleError, FaultTargetRole, PlannedFault
 from quaestor_actors.chaos.processes import ObservedProcess
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.util import ports
 from quaestor_actors.util.atomic_file import write_atomically
 
-_ROLES_NEEDED_FOR_ANSWERS = frozenset(
-    {FaultTarget.LAUNCHER, FaultTarget.ACTOR_SYSTEM, FaultTarget.ROOT, FaultTarget.BALANCER}
+_ROLES_NEEDED_FOR_DISCOVERY = frozenset(
+    {FaultTargetRole.LAUNCHER, FaultTargetRole.ACTOR_SYSTEM, FaultTargetRole.ROOT, FaultTargetRole.BALANCER}
 )
 """The process roles whose hang or replacement may interrupt service discovery.
 
 The balancer ends with them.
 """
 
-_SIGNALS = {Fault.KILL: signal.SIGKILL, Fault.TERMINATE: signal.SIGTERM}
+_SIGNAL_BY_FAULT = {FaultKind.KILL: signal.SIGKILL, FaultKind.TERMINATE: signal.SIGTERM}
 
 _RETRY_TIMEOUT_S = 5.0
 _RETRY_INTERVAL_S = 0.01
@@ -42,24 +42,24 @@ _CLOCK_OFFSETS_S = (-86_400.0, -3_600.0, -2.0, 2.0, 3_600.0, 86_400.0)
 """The offsets, in seconds, from which the clock fault chooses."""
 
 _CONNECT_TIMEOUT_S = 1.0
-_STREAMS_PER_SECOND = 100
+_GARBAGE_STREAMS_PER_SECOND = 100
 """The number of connections per second that send garbage, over all ports together.
 
 More would only test the use of CPU time.
 """
-_STREAMS_PER_PORT_SCAN = 30
+_GARBAGE_STREAMS_PER_PORT_SCAN = 30
 _SLOW_CONNECTIONS_PER_PORT = 20
 _SLOW_CONNECTIONS_ON_ONE_PORT = 100
 """The number of slow connections that are opened to one randomly chosen port.
 
 It is more than an actor keeps, so the actor closes the oldest.
 """
-_BYTE_INTERVAL_S = 1.0
+_SLOW_BYTE_INTERVAL_S = 1.0
 _HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Expectation:
+class ExpectedReaction:
     """A reaction that the cluster must show while the fault lasts."""
 
     description: str
@@ -76,10 +76,10 @@ class InjectedFault:
     duration_s: float = 0.0
     undo: Callable[[], None] | None = None
     """The function that undoes the fault. It is also called if the run is interrupted."""
-    expectation: Expectation | None = None
-    blocks_answers: bool = False
+    expected_reaction: ExpectedReaction | None = None
+    may_disrupt_discovery: bool = False
     """Whether the balancer may give no answers or outdated ones until the fault is undone."""
-    touches_no_member: bool = False
+    must_not_restart_members: bool = False
     """Whether every member must survive the fault without a restart."""
 
 
@@ -89,7 +89,7 @@ def inject_fault(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
     Raises:
         FaultNotPossibleError: this machine does not allow it, or its target is missing now.
     """
-    return _INJECTORS[action.fault](cluster, action)
+    return _INJECTOR_BY_FAULT[action.fault](cluster, action)
 
 
 # Faults of single processes.
@@ -97,16 +97,16 @@ def inject_fault(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
 
 def end_process(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
     """Kill or terminate a process."""
-    target = _find_target(cluster, action)
-    _send_signal(cluster, target, _SIGNALS[action.fault])
+    target = _find_target_process(cluster, action)
+    _send_signal(cluster, target, _SIGNAL_BY_FAULT[action.fault])
     return InjectedFault(
-        description=f"{action.fault} {target}", blocks_answers=target.role in _ROLES_NEEDED_FOR_ANSWERS
+        description=f"{action.fault} {target}", may_disrupt_discovery=target.role in _ROLES_NEEDED_FOR_DISCOVERY
     )
 
 
 def hang_process(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
     """Suspend a process with SIGSTOP until the fault is undone."""
-    target = _find_target(cluster, action)
+    target = _find_target_process(cluster, action)
     _send_signal(cluster, target, signal.SIGSTOP)
 
     def resume() -> None:
@@ -116,16 +116,16 @@ def hang_process(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
         description=f"hang {target} for {action.duration_s:g} s",
         duration_s=action.duration_s,
         undo=resume,
-        blocks_answers=target.role in _ROLES_NEEDED_FOR_ANSWERS,
+        may_disrupt_discovery=target.role in _ROLES_NEEDED_FOR_DISCOVERY,
     )
 
 
-def use_up_descriptors(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
+def limit_file_descriptors(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
     """Lower a process's file descriptor limit to the number that it has open.
 
     Processes that it starts inherit the limit.
     """
-    target = _find_target(cluster, action)
+    target = _find_target_process(cluster, action)
     try:
         used = len(os.listdir(f"/proc/{target.pid}/fd"))  # noqa: PTH208 - names are enough
         soft, hard = resource.prlimit(target.pid, resource.RLIMIT_NOFILE)
@@ -133,7 +133,7 @@ def use_up_descriptors(cluster: ChaosCluster, action: PlannedFault) -> InjectedF
     except (FileNotFoundError, ProcessLookupError) as error:
         raise FaultNotPossibleError(f"{target} has just ended") from error
 
-    def restore() -> None:
+    def restore_descriptor_limits() -> None:
         for each in cluster.scan_processes().processes:
             try:
                 now, _ = resource.prlimit(each.pid, resource.RLIMIT_NOFILE)
@@ -145,15 +145,15 @@ def use_up_descriptors(cluster: ChaosCluster, action: PlannedFault) -> InjectedF
     return InjectedFault(
         description=f"no descriptors beyond {used} for {target} for {action.duration_s:g} s",
         duration_s=action.duration_s,
-        undo=restore,
-        blocks_answers=target.role in _ROLES_NEEDED_FOR_ANSWERS,
+        undo=restore_descriptor_limits,
+        may_disrupt_discovery=target.role in _ROLES_NEEDED_FOR_DISCOVERY,
     )
 
 
-def _find_target(cluster: ChaosCluster, action: PlannedFault) -> ObservedProcess:
-    if action.role is None:
+def _find_target_process(cluster: ChaosCluster, action: PlannedFault) -> ObservedProcess:
+    if action.target_role is None:
         raise FaultNotPossibleError("it names no process")
-    return cluster.find_process(action.role, action.index)
+    return cluster.find_process(action.target_role, action.target_index)
 
 
 def _send_signal(cluster: ChaosCluster, target: ObservedProcess, number: signal.Signals) -> None:
@@ -166,7 +166,7 @@ def _send_signal(cluster: ChaosCluster, target: ObservedProcess, number: signal.
 
 def fill_disk(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
     """Fill the disk that holds state and logs, and kill a process whose replacement needs space there."""
-    victim = None if action.role is None else cluster.find_process(action.role, action.index)
+    victim = None if action.target_role is None else cluster.find_process(action.target_role, action.target_index)
     how = cluster.disk.fill()
     if victim is not None:
         cluster.signal(victim, signal.SIGKILL)
@@ -175,15 +175,15 @@ def fill_disk(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
         duration_s=action.duration_s,
         undo=cluster.disk.free,
         # A worker that cannot write its output may fail.
-        blocks_answers=True,
+        may_disrupt_discovery=True,
     )
 
 
-def set_clock(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
+def shift_wall_clock(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
     """Shift the cluster's wall clock and kill a member, whose restart must not depend on that clock."""
-    victim = None if action.role is None else cluster.find_process(action.role, action.index)
+    victim = None if action.target_role is None else cluster.find_process(action.target_role, action.target_index)
     ahead_s = random.Random(action.seed).choice(_CLOCK_OFFSETS_S)  # noqa: S311 - to be repeated
-    cluster.clock.set_ahead(ahead_s)
+    cluster.clock.set_offset(ahead_s)
     if victim is not None:
         cluster.signal(victim, signal.SIGKILL)
     return InjectedFault(
@@ -192,7 +192,7 @@ def set_clock(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
         )
         + (f", and kill {victim}" if victim else ""),
         duration_s=action.duration_s,
-        undo=lambda: cluster.clock.set_ahead(0.0),
+        undo=lambda: cluster.clock.set_offset(0.0),
     )
 
 
@@ -201,13 +201,13 @@ def remove_runtime_directory(cluster: ChaosCluster, action: PlannedFault) -> Inj
 
     This happens at the end of a login session.
     """
-    directory = cluster.runtime_root if action.index % 2 else cluster.runtime_root / cluster.name
+    directory = cluster.runtime_root if action.target_index % 2 else cluster.runtime_root / cluster.name
     give_up_at = time.monotonic() + _RETRY_TIMEOUT_S
     while directory.exists() and time.monotonic() < give_up_at:
         # A process may be writing there.
         shutil.rmtree(directory, ignore_errors=True)
     return InjectedFault(
-        description=f"remove {directory.relative_to(cluster.runtime_root.parent)}", touches_no_member=True
+        description=f"remove {directory.relative_to(cluster.runtime_root.parent)}", must_not_restart_members=True
     )
 
 
@@ -216,7 +216,7 @@ def steal_port(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
 
     Its supervisor is suspended meanwhile, because it would be faster.
     """
-    member = cluster.find_process(FaultTarget.MEMBER, action.index)
+    member = cluster.find_process(FaultTargetRole.MEMBER, action.target_index)
     supervisor = cluster.scan_processes().find_actor_process(f"agent/{MemberName.parse(member.name).agent}")
     if member.port is None or supervisor is None:
         raise FaultNotPossibleError(f"{member} has no port, or no supervisor now")
@@ -239,14 +239,16 @@ def steal_port(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
         cluster.signal(supervisor, signal.SIGCONT)
     named = f"port {member.port} is taken by pid {os.getpid()} "
 
-    def is_named(tree: TreeView) -> bool:
+    def reports_port_conflict(tree: TreeView) -> bool:
         return any(each.member == member.name and named in each.reason for each in tree.members)
 
     return InjectedFault(
         description=f"kill {member}, and take its port {member.port} for at least {action.duration_s:g} s",
         duration_s=action.duration_s,
         undo=foreign_socket.close,
-        expectation=Expectation(description=f"{member.name} to give the reason {named!r}", is_met=is_named),
+        expected_reaction=ExpectedReaction(
+            description=f"{member.name} to give the reason {named!r}", is_met=reports_port_conflict
+        ),
     )
 
 
@@ -274,13 +276,13 @@ def replace_configuration(cluster: ChaosCluster, action: PlannedFault) -> Inject
     """Replace the configuration again and again, while the launcher reads it."""
     rng = random.Random(action.seed)  # noqa: S311 - to be repeated
     path, good = cluster.config_copy.path, cluster.config_copy.cluster_file_text
-    text = _build_variant_text(cluster.config_copy, action.variant, rng)
+    text = _build_config_variant_text(cluster.config_copy, action.config_variant, rng)
     stop_event = threading.Event()
 
-    def write() -> None:
+    def rewrite_config_repeatedly() -> None:
         until = time.monotonic() + action.duration_s
         while not stop_event.wait(rng.uniform(0.01, 0.3)) and time.monotonic() < until:
-            if action.variant is ConfigVariant.HALF:
+            if action.config_variant is ConfigVariant.HALF:
                 # In place, as some editors do: the launcher may read any part.
                 path.write_text(text, encoding="utf-8")
             else:
@@ -291,27 +293,27 @@ def replace_configuration(cluster: ChaosCluster, action: PlannedFault) -> Inject
             if rng.random() < 0.5:  # noqa: PLR2004 - half of the time
                 cluster.reload()
 
-    writing = threading.Thread(target=write)
+    writing = threading.Thread(target=rewrite_config_repeatedly)
     writing.start()
 
-    def restore() -> None:
+    def restore_configuration() -> None:
         stop_event.set()
         writing.join()
         write_atomically(cluster.config_copy.path, good)
         cluster.reload()
 
-    is_harmless = action.variant is not ConfigVariant.HALF
+    is_harmless = action.config_variant is not ConfigVariant.HALF
     return InjectedFault(
-        description=f"the configuration is {action.variant}, again and again for {action.duration_s:g} s",
+        description=f"the configuration is {action.config_variant}, again and again for {action.duration_s:g} s",
         duration_s=action.duration_s,
-        undo=restore,
+        undo=restore_configuration,
         # Half of a configuration may be valid, with fewer agents.
-        blocks_answers=not is_harmless,
-        touches_no_member=is_harmless,
+        may_disrupt_discovery=not is_harmless,
+        must_not_restart_members=is_harmless,
     )
 
 
-def _build_variant_text(copy: ConfigurationCopy, variant: ConfigVariant, rng: random.Random) -> str:
+def _build_config_variant_text(copy: ConfigurationCopy, variant: ConfigVariant, rng: random.Random) -> str:
     match variant:
         case ConfigVariant.VALID:
             return copy.build_valid_variant()
@@ -328,7 +330,7 @@ def send_garbage(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
     """Send malformed data to every port on which the test cluster listens."""
     found = list_listening_ports(cluster)
     stop_event = threading.Event()
-    sending = threading.Thread(target=_send_streams, args=(cluster, action, stop_event))
+    sending = threading.Thread(target=_send_garbage_streams, args=(cluster, action, stop_event))
     sending.start()
 
     def stop() -> None:
@@ -353,9 +355,11 @@ def open_slow_connections(cluster: ChaosCluster, action: PlannedFault) -> Inject
     counts = {
         port: _SLOW_CONNECTIONS_ON_ONE_PORT if port == favourite else _SLOW_CONNECTIONS_PER_PORT for port in found
     }
-    connections = [each for port, count in counts.items() for _ in range(count) if (each := _connect(port))]
+    connections = [
+        each for port, count in counts.items() for _ in range(count) if (each := _connect_to_local_port(port))
+    ]
     stop_event = threading.Event()
-    sending = threading.Thread(target=_send_slowly, args=(connections, rng, stop_event))
+    sending = threading.Thread(target=_send_bytes_slowly, args=(connections, rng, stop_event))
     sending.start()
 
     def stop() -> None:
@@ -376,19 +380,19 @@ def list_listening_ports(cluster: ChaosCluster) -> list[int]:
     return sorted({each.laddr.port for each in ours if each.laddr})
 
 
-def _send_streams(cluster: ChaosCluster, action: PlannedFault, stop_event: threading.Event) -> None:
+def _send_garbage_streams(cluster: ChaosCluster, action: PlannedFault, stop_event: threading.Event) -> None:
     rng = random.Random(action.seed)  # noqa: S311 - to be repeated
     until = time.monotonic() + action.duration_s
     streams = _generate_garbage(rng)
     while time.monotonic() < until:
         # Scan again: another program may soon have a port that the cluster has given back.
         open_ports = list_listening_ports(cluster)
-        for _ in range(_STREAMS_PER_PORT_SCAN):
-            if open_ports and (connection := _connect(rng.choice(open_ports))) is not None:
+        for _ in range(_GARBAGE_STREAMS_PER_PORT_SCAN):
+            if open_ports and (connection := _connect_to_local_port(rng.choice(open_ports))) is not None:
                 # The server should close the connection in the middle of a stream.
                 with connection, contextlib.suppress(OSError):
                     connection.sendall(next(streams))
-            if stop_event.wait(1 / _STREAMS_PER_SECOND):
+            if stop_event.wait(1 / _GARBAGE_STREAMS_PER_SECOND):
                 return
 
 
@@ -409,15 +413,15 @@ def _generate_garbage(rng: random.Random) -> Iterator[bytes]:
         yield b"GET / HTTP/1.1\r\nHost: x\r\nContent-Length: 99999999999\r\n\r\n" + some
 
 
-def _send_slowly(connections: list[socket.socket], rng: random.Random, stop_event: threading.Event) -> None:
+def _send_bytes_slowly(connections: list[socket.socket], rng: random.Random, stop_event: threading.Event) -> None:
     sending = connections[::2]
-    while not stop_event.wait(_BYTE_INTERVAL_S):
+    while not stop_event.wait(_SLOW_BYTE_INTERVAL_S):
         for each in sending:
             with contextlib.suppress(OSError):
                 each.send(rng.choice((b"1", b"P", b"\x00")))
 
 
-def _connect(port: int) -> socket.socket | None:
+def _connect_to_local_port(port: int) -> socket.socket | None:
     try:
         return socket.create_connection(("127.0.0.1", port), timeout=_CONNECT_TIMEOUT_S)
     except OSError:
@@ -425,16 +429,16 @@ def _connect(port: int) -> socket.socket | None:
         return None
 
 
-_INJECTORS: dict[Fault, Callable[[ChaosCluster, PlannedFault], InjectedFault]] = {
-    Fault.KILL: end_process,
-    Fault.TERMINATE: end_process,
-    Fault.HANG: hang_process,
-    Fault.NO_DESCRIPTORS: use_up_descriptors,
-    Fault.FULL_DISK: fill_disk,
-    Fault.STOLEN_PORT: steal_port,
-    Fault.CONFIG: replace_configuration,
-    Fault.CLOCK: set_clock,
-    Fault.NO_DIRECTORY: remove_runtime_directory,
-    Fault.GARBAGE: send_garbage,
-    Fault.SLOW_PEERS: open_slow_connections,
+_INJECTOR_BY_FAULT: dict[FaultKind, Callable[[ChaosCluster, PlannedFault], InjectedFault]] = {
+    FaultKind.KILL: end_process,
+    FaultKind.TERMINATE: end_process,
+    FaultKind.HANG: hang_process,
+    FaultKind.NO_DESCRIPTORS: limit_file_descriptors,
+    FaultKind.FULL_DISK: fill_disk,
+    FaultKind.STOLEN_PORT: steal_port,
+    FaultKind.CONFIG: replace_configuration,
+    FaultKind.CLOCK: shift_wall_clock,
+    FaultKind.NO_DIRECTORY: remove_runtime_directory,
+    FaultKind.GARBAGE: send_garbage,
+    FaultKind.SLOW_PEERS: open_slow_connections,
 }

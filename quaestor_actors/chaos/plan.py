@@ -18,7 +18,7 @@ class FaultNotPossibleError(Exception):
     """
 
 
-class Fault(StrEnum):
+class FaultKind(StrEnum):
     """Kinds of faults, by the names that `--faults` takes."""
 
     KILL = "kill"
@@ -51,7 +51,7 @@ class Fault(StrEnum):
     """The fault that opens connections to every port and sends nothing, or one byte a second."""
 
 
-class FaultTarget(StrEnum):
+class FaultTargetRole(StrEnum):
     """The roles of the cluster's processes, by which a fault selects its target."""
 
     MEMBER = "member"
@@ -77,10 +77,10 @@ class ConfigVariant(StrEnum):
 class PlannedFault:
     """One fault that a chaos run will inject, with its target and duration."""
 
-    fault: Fault
-    role: FaultTarget | None = None
+    fault: FaultKind
+    target_role: FaultTargetRole | None = None
     """The role of the target process; None if the fault does not concern a single process."""
-    index: int = 0
+    target_index: int = 0
     """The index of the target among the processes with its role, modulo their count.
 
     For a `config` fault, it is the index of the configuration variant.
@@ -93,16 +93,16 @@ class PlannedFault:
     def __str__(self) -> str:
         """Return a short description of the fault, such as `kill member 3`."""
         match self.fault:
-            case Fault.CONFIG:
-                target = f": {self.variant}"
+            case FaultKind.CONFIG:
+                target = f": {self.config_variant}"
             case _:
-                target = f" {self.role} {self.index}" if self.role else ""
+                target = f" {self.target_role} {self.target_index}" if self.target_role else ""
         return f"{self.fault}{target}"
 
     @property
-    def variant(self) -> ConfigVariant:
+    def config_variant(self) -> ConfigVariant:
         """The kind of configuration that a `config` fault writes."""
-        return tuple(ConfigVariant)[self.index % len(ConfigVariant)]
+        return tuple(ConfigVariant)[self.target_index % len(ConfigVariant)]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -116,41 +116,53 @@ class ChaosStep:
     planned_faults: tuple[PlannedFault, ...]
 
 
-ALL_FAULTS = tuple(Fault)
+ALL_FAULTS = tuple(FaultKind)
 
-_FAULT_WEIGHTS = {Fault.KILL: 4, Fault.HANG: 2, Fault.TERMINATE: 2}
+_FAULT_WEIGHTS = {FaultKind.KILL: 4, FaultKind.HANG: 2, FaultKind.TERMINATE: 2}
 """The weights for the random choice of a fault kind.
 
 Kinds that are not listed have weight 1, because they take longer.
 """
 _ROLES_BY_FAULT = {
-    Fault.KILL: tuple(FaultTarget),
-    Fault.HANG: tuple(FaultTarget),
-    Fault.TERMINATE: tuple(FaultTarget),
+    FaultKind.KILL: tuple(FaultTargetRole),
+    FaultKind.HANG: tuple(FaultTargetRole),
+    FaultKind.TERMINATE: tuple(FaultTargetRole),
     # Not the launcher, by which the run controls the cluster, and not the members, which are the user's programs.
-    Fault.NO_DESCRIPTORS: (
-        FaultTarget.ROOT,
-        FaultTarget.REGISTRY,
-        FaultTarget.BALANCER,
-        FaultTarget.AGENT,
-        FaultTarget.PROBER,
-        FaultTarget.ACTOR_SYSTEM,
+    FaultKind.NO_DESCRIPTORS: (
+        FaultTargetRole.ROOT,
+        FaultTargetRole.REGISTRY,
+        FaultTargetRole.BALANCER,
+        FaultTargetRole.AGENT,
+        FaultTargetRole.PROBER,
+        FaultTargetRole.ACTOR_SYSTEM,
     ),
-    Fault.STOLEN_PORT: (FaultTarget.MEMBER,),
-    Fault.FULL_DISK: (FaultTarget.MEMBER, FaultTarget.AGENT, FaultTarget.REGISTRY, FaultTarget.ROOT),
-    Fault.CLOCK: (FaultTarget.MEMBER,),
+    FaultKind.STOLEN_PORT: (FaultTargetRole.MEMBER,),
+    FaultKind.FULL_DISK: (
+        FaultTargetRole.MEMBER,
+        FaultTargetRole.AGENT,
+        FaultTargetRole.REGISTRY,
+        FaultTargetRole.ROOT,
+    ),
+    FaultKind.CLOCK: (FaultTargetRole.MEMBER,),
 }
-_DURATION_RANGES_S = {Fault.KILL: (0.0, 0.0), Fault.TERMINATE: (0.0, 0.0), Fault.HANG: (0.5, 8.0)}
+_DURATION_RANGES_S = {FaultKind.KILL: (0.0, 0.0), FaultKind.TERMINATE: (0.0, 0.0), FaultKind.HANG: (0.5, 8.0)}
 _DEFAULT_DURATION_RANGE_S = (1.0, 4.0)
-_EXCLUSIVE_FAULTS = frozenset(
-    {Fault.FULL_DISK, Fault.CONFIG, Fault.CLOCK, Fault.NO_DIRECTORY, Fault.GARBAGE, Fault.SLOW_PEERS}
+_ONCE_PER_STEP_FAULTS = frozenset(
+    {
+        FaultKind.FULL_DISK,
+        FaultKind.CONFIG,
+        FaultKind.CLOCK,
+        FaultKind.NO_DIRECTORY,
+        FaultKind.GARBAGE,
+        FaultKind.SLOW_PEERS,
+    }
 )
 _FAULT_COUNT_WEIGHTS = ((1, 7), (2, 2), (3, 1))
 """The possible numbers of faults in one step, each with its weight for the random choice."""
-_HIGHEST_INDEX = 1000
+_TARGET_INDEX_LIMIT = 1000
 
 
-def plan_step(seed: int, number: int, faults: Sequence[Fault] = ALL_FAULTS) -> ChaosStep:
+def plan_chaos_step(seed: int, number: int, faults: Sequence[FaultKind] = ALL_FAULTS) -> ChaosStep:
     """Return the faults for one step of a chaos run, determined only by the arguments."""
     rng = random.Random(f"{seed}/{number}")  # noqa: S311 - to be repeated
     counts, weights = zip(*_FAULT_COUNT_WEIGHTS, strict=True)
@@ -163,21 +175,21 @@ def plan_step(seed: int, number: int, faults: Sequence[Fault] = ALL_FAULTS) -> C
     )
 
 
-def generate_steps(seed: int, faults: Sequence[Fault] = ALL_FAULTS, *, first: int = 1) -> Iterator[ChaosStep]:
+def generate_chaos_steps(seed: int, faults: Sequence[FaultKind] = ALL_FAULTS, *, first: int = 1) -> Iterator[ChaosStep]:
     """Yield an endless sequence of chaos steps, beginning with step number `first`."""
     number = first
     while True:
-        yield plan_step(seed, number, faults)
+        yield plan_chaos_step(seed, number, faults)
         number += 1
 
 
-def _choose_fault(rng: random.Random, faults: Sequence[Fault]) -> PlannedFault:
+def _choose_fault(rng: random.Random, faults: Sequence[FaultKind]) -> PlannedFault:
     fault = rng.choices(faults, [_FAULT_WEIGHTS.get(each, 1) for each in faults])[0]
     lowest, highest = _DURATION_RANGES_S.get(fault, _DEFAULT_DURATION_RANGE_S)
     return PlannedFault(
         fault=fault,
-        role=rng.choice(_ROLES_BY_FAULT[fault]) if fault in _ROLES_BY_FAULT else None,
-        index=rng.randrange(_HIGHEST_INDEX),
+        target_role=rng.choice(_ROLES_BY_FAULT[fault]) if fault in _ROLES_BY_FAULT else None,
+        target_index=rng.randrange(_TARGET_INDEX_LIMIT),
         duration_s=round(rng.uniform(lowest, highest), 2),
         seed=rng.randrange(2**32),
     )
@@ -190,6 +202,6 @@ def _drop_exclusive_duplicates(actions: Iterator[PlannedFault]) -> tuple[Planned
     """
     chosen: dict[object, PlannedFault] = {}
     for number, action in enumerate(actions):
-        is_single = action.fault in _EXCLUSIVE_FAULTS
+        is_single = action.fault in _ONCE_PER_STEP_FAULTS
         chosen.setdefault(action.fault if is_single else number, action)
     return tuple(chosen.values())

@@ -13,23 +13,23 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from quaestor_actors.adapters.machine.proc_stat import list_pids
-from quaestor_actors.adapters.members.environment_tags import MEMBER_VARIABLE, read_session_leader
-from quaestor_actors.chaos.plan import FaultTarget
+from quaestor_actors.adapters.members.environment_tags import MEMBER_TAG_VARIABLE, read_session_leader
+from quaestor_actors.chaos.plan import FaultTargetRole
 from quaestor_actors.core.member.process_tags import TaggedProcess, select_member_processes
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import KEY_VALUE_STORE
 
-_STOPPED_STATES = (b"T", b"t")
-_DEAD_STATES = (b"Z", b"X")
-_AGENTS_ACTOR = "agents"
+_STOPPED_PROC_STATES = (b"T", b"t")
+_DEAD_PROC_STATES = (b"Z", b"X")
+_AGENTS_ACTOR_NAME = "agents"
 """The name of the actor whose process runs the supervisors of all agents."""
-_ROLES_BY_TITLE = {
-    "actor system": FaultTarget.ACTOR_SYSTEM,
-    "root": FaultTarget.ROOT,
-    _AGENTS_ACTOR: FaultTarget.AGENT,
-    "prober": FaultTarget.PROBER,
-    "registry": FaultTarget.REGISTRY,
-    "balancer": FaultTarget.BALANCER,
+_ROLES_BY_PROCESS_TITLE = {
+    "actor system": FaultTargetRole.ACTOR_SYSTEM,
+    "root": FaultTargetRole.ROOT,
+    _AGENTS_ACTOR_NAME: FaultTargetRole.AGENT,
+    "prober": FaultTargetRole.PROBER,
+    "registry": FaultTargetRole.REGISTRY,
+    "balancer": FaultTargetRole.BALANCER,
 }
 
 
@@ -41,7 +41,7 @@ class ObservedProcess:
     start_ticks: int
     parent_pid: int
     """The pid of the parent process."""
-    role: FaultTarget | None
+    role: FaultTargetRole | None
     """The process's role in the cluster, or None for a child process of a member or an actor."""
     name: str
     """The member's or actor's name as in `quaestor status`, or else the process title or program."""
@@ -67,7 +67,7 @@ class ProcessSnapshot:
     """The time of the snapshot in monotonic seconds, before the first process was read."""
     processes: tuple[ObservedProcess, ...]
 
-    def filter_by_role(self, role: FaultTarget) -> list[ObservedProcess]:
+    def filter_by_role(self, role: FaultTargetRole) -> list[ObservedProcess]:
         """Return the processes that have a role, sorted by name.
 
         The order ensures that an index means the same process after a restart.
@@ -83,17 +83,17 @@ class ProcessSnapshot:
         carriers: tuple[str, ...] = ()
         if name.startswith("agent/"):
             # A supervisor that waits for the system has a process of its own.
-            carriers = (f"{_AGENTS_ACTOR}/{name.removeprefix('agent/')}", _AGENTS_ACTOR)
-        elif name == FaultTarget.REGISTRY:
+            carriers = (f"{_AGENTS_ACTOR_NAME}/{name.removeprefix('agent/')}", _AGENTS_ACTOR_NAME)
+        elif name == FaultTargetRole.REGISTRY:
             # Without etcd, it runs beside the supervisors.
-            carriers = (_AGENTS_ACTOR,)
+            carriers = (_AGENTS_ACTOR_NAME,)
         return next((seen for each in (name, *carriers) if (seen := self.find_by_name(each)) is not None), None)
 
     def find_duplicate_members(self) -> dict[str, frozenset[tuple[int, int]]]:
         """Return the pids and start times of each member that has more than one process."""
         found: dict[str, set[tuple[int, int]]] = defaultdict(set)
         for each in self.processes:
-            if each.role in {FaultTarget.MEMBER, FaultTarget.ETCD}:
+            if each.role in {FaultTargetRole.MEMBER, FaultTargetRole.ETCD}:
                 found[each.name].add((each.pid, each.start_ticks))
         return {name: frozenset(claimants) for name, claimants in found.items() if len(claimants) > 1}
 
@@ -146,13 +146,13 @@ def _read_process(
         fields = _read_proc_file(pid, "stat").rpartition(b")")[2].split()
     except (FileNotFoundError, ProcessLookupError, PermissionError):
         return None
-    if fields[0] in _DEAD_STATES:
+    if fields[0] in _DEAD_PROC_STATES:
         return None
     role, name, port, tagged_leader = None, title, None, None
     if is_actor:
         role, name = _classify_actor(title.removeprefix(f"quaestor: {identity.cluster}: "))
     elif pid == launcher_pid:
-        role, name = FaultTarget.LAUNCHER, "launcher"
+        role, name = FaultTargetRole.LAUNCHER, "launcher"
     elif (tag := _find_member_tag(variables)) and (tagged_leader := read_session_leader(pid, tag)) is not None:
         role, name, port = _parse_member_tag(tag)
     seen = ObservedProcess(
@@ -162,7 +162,7 @@ def _read_process(
         role=role,
         name=name,
         port=port,
-        is_stopped=fields[0] in _STOPPED_STATES,
+        is_stopped=fields[0] in _STOPPED_PROC_STATES,
         is_actor=is_actor,
     )
     return seen, tagged_leader
@@ -172,20 +172,20 @@ def _read_proc_file(pid: int, file: str) -> bytes:
     return Path(f"/proc/{pid}/{file}").read_bytes()
 
 
-def _classify_actor(name: str) -> tuple[FaultTarget | None, str]:
-    if name.startswith(("balancer/", "agents/")):
-        return _ROLES_BY_TITLE[name.partition("/")[0]], name
-    return _ROLES_BY_TITLE.get(name), name
+def _classify_actor(actor_name: str) -> tuple[FaultTargetRole | None, str]:
+    if actor_name.startswith(("balancer/", "agents/")):
+        return _ROLES_BY_PROCESS_TITLE[actor_name.partition("/")[0]], actor_name
+    return _ROLES_BY_PROCESS_TITLE.get(actor_name), actor_name
 
 
 def _find_member_tag(variables: list[bytes]) -> str:
-    start = os.fsencode(f"{MEMBER_VARIABLE}=")
+    start = os.fsencode(f"{MEMBER_TAG_VARIABLE}=")
     return next((os.fsdecode(each.removeprefix(start)) for each in variables if each.startswith(start)), "")
 
 
-def _parse_member_tag(tag: str) -> tuple[FaultTarget, str, int]:
+def _parse_member_tag(tag: str) -> tuple[FaultTargetRole, str, int]:
     # The agent writes its state file, the member, the incarnation and the port. Names may have spaces.
     file_and_name, _, port = tag.rsplit(" ", 2)
     name = file_and_name.rpartition(".json ")[2]
     agent = MemberName.parse(name).agent
-    return (FaultTarget.ETCD if agent == KEY_VALUE_STORE else FaultTarget.MEMBER), name, int(port)
+    return (FaultTargetRole.ETCD if agent == KEY_VALUE_STORE else FaultTargetRole.MEMBER), name, int(port)

@@ -8,13 +8,13 @@ from collections import defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass
 
-from quaestor_actors.chaos.sampling import MIN_SAMPLES, UsageSample, UsageTrend
+from quaestor_actors.chaos.sampling import MIN_SAMPLES_FOR_TREND, UsageSample, UsageTrend
 
-REPORT_VERSION = 1
+REPORT_SCHEMA_VERSION = 1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StepReport:
+class ChaosStepReport:
     """The faults and the recovery time of one step of a chaos run."""
 
     number: int
@@ -40,14 +40,14 @@ class StepReport:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RunVerdict:
+class ChaosRunReport:
     """The final report of a chaos run, with its steps, failed checks and resource trends."""
 
     seed: int
     command: str
     """The command line that repeats this chaos run."""
     seconds: float
-    steps: tuple[StepReport, ...]
+    steps: tuple[ChaosStepReport, ...]
     broken: tuple[str, ...]
     """The messages of the checks that failed."""
     trends: tuple[UsageTrend, ...]
@@ -84,7 +84,7 @@ class RunVerdict:
 
     def to_json(self) -> str:
         """Return the report as JSON."""
-        document = {"version": REPORT_VERSION, "held": self.has_passed, **asdict(self)}
+        document = {"version": REPORT_SCHEMA_VERSION, "held": self.has_passed, **asdict(self)}
         return json.dumps(document, indent=2)
 
 
@@ -95,7 +95,7 @@ def align_columns(header: Sequence[str], rows: Sequence[Sequence[str]]) -> list[
     return ["  ".join(map(str.ljust, line, widths)).rstrip() for line in lines]
 
 
-def _format_fault_table(steps: Sequence[StepReport]) -> str:
+def _format_fault_table(steps: Sequence[ChaosStepReport]) -> str:
     times: dict[str, list[float]] = defaultdict(list)
     counts: dict[str, int] = defaultdict(int)
     for step in steps:
@@ -124,7 +124,7 @@ def _format_trend_table(trends: Sequence[UsageTrend]) -> str:
             _format_first_last_highest(each, lambda sample: str(sample.descriptors)),
             _format_first_last_highest(each, lambda sample: f"{sample.memory_mb:.0f}"),
             str(each.samples),
-            (each.growth and "GROWS") or ("flat" if each.samples >= MIN_SAMPLES else "too few samples"),
+            (each.growth and "GROWS") or ("flat" if each.samples >= MIN_SAMPLES_FOR_TREND else "too few samples"),
         )
         for each in trends
     ]

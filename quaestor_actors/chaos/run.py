@@ -8,25 +8,25 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from quaestor_actors.adapters.machine.interruption import treat_sigterm_as_ctrl_c
-from quaestor_actors.chaos.checks import MAX_ANSWER_GAP_S, explain_unhealthy_cluster, list_services
+from quaestor_actors.chaos.checks import MAX_DISCOVERY_OUTAGE_S, explain_unhealthy_cluster, list_discoverable_services
 from quaestor_actors.chaos.client import DiscoveryClient
 from quaestor_actors.chaos.cluster import ChaosCluster
 from quaestor_actors.chaos.faults import InjectedFault, inject_fault
-from quaestor_actors.chaos.plan import ChaosStep, Fault, FaultNotPossibleError, FaultTarget, PlannedFault
+from quaestor_actors.chaos.plan import ChaosStep, FaultKind, FaultNotPossibleError, FaultTargetRole, PlannedFault
 from quaestor_actors.chaos.processes import ProcessSnapshot
-from quaestor_actors.chaos.report import StepReport
+from quaestor_actors.chaos.report import ChaosStepReport
 from quaestor_actors.chaos.sampling import UsageTrend, UsageTrendSampler
 from quaestor_actors.chaos.watcher import InvariantWatcher
 
-START_TIMEOUT_S = 60.0
+CLUSTER_START_TIMEOUT_S = 60.0
 RECOVERY_TIMEOUT_S = 45.0
 """The seconds within which the cluster must recover from the faults of one step.
 
 On a busy machine a hung member needs most of them: the agent notices it, sends it the stop signal, kills it, and starts
 it again.
 """
-EXPECTATION_TIMEOUT_S = 20.0
-LEFTOVER_TIMEOUT_S = 5.0
+EXPECTED_REACTION_TIMEOUT_S = 20.0
+LEFTOVER_PROCESS_TIMEOUT_S = 5.0
 _POLL_INTERVAL_S = 0.1
 
 LinePrinter = Callable[[str], None]
@@ -37,13 +37,13 @@ class CheckFailedError(Exception):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RunResult:
+class ChaosRunResult:
     """The steps, failed checks and statistics of a finished chaos run."""
 
     seconds: float
-    steps: tuple[StepReport, ...]
+    steps: tuple[ChaosStepReport, ...]
     failed_checks: tuple[str, ...]
-    trends: tuple[UsageTrend, ...]
+    usage_trends: tuple[UsageTrend, ...]
     request_count: int
     answer_count: int
     was_interrupted: bool
@@ -51,7 +51,7 @@ class RunResult:
 
 def run_chaos_plan(
     cluster: ChaosCluster, plan: Iterable[ChaosStep], *, seconds: float | None, print_line: LinePrinter
-) -> RunResult:
+) -> ChaosRunResult:
     """Run chaos steps until they end, the time is up or a check fails, and then stop the cluster.
 
     Ctrl+C and SIGTERM end the run gracefully. Call it from the main thread.
@@ -65,7 +65,7 @@ def run_chaos_plan(
     """
     balancer = cluster.config_copy.spec.balancer
     watcher = InvariantWatcher(cluster, response_timeout_s=balancer.response_timeout_s if balancer else 0.0)
-    services = list_services(cluster.config_copy.spec)
+    services = list_discoverable_services(cluster.config_copy.spec)
     can_ask = balancer is not None and balancer.certificate is None and services
     client = DiscoveryClient(balancer, services, watcher.add_answer) if balancer is not None and can_ask else None
     try:
@@ -82,15 +82,15 @@ class _ChaosRun:
         self, cluster: ChaosCluster, watcher: InvariantWatcher, client: DiscoveryClient | None, print_line: LinePrinter
     ) -> None:
         self._cluster = cluster
-        self._watcher = watcher
-        self._client = client
+        self._invariant_watcher = watcher
+        self._discovery_client = client
         self._print_line = print_line
         self._started_at = time.monotonic()
-        self._sampler = UsageTrendSampler()
-        self._step_reports: list[StepReport] = []
+        self._usage_sampler = UsageTrendSampler()
+        self._step_reports: list[ChaosStepReport] = []
         self._active_faults: list[InjectedFault] = []
 
-    def execute(self, plan: Iterable[ChaosStep], seconds: float | None) -> RunResult:
+    def execute(self, plan: Iterable[ChaosStep], seconds: float | None) -> ChaosRunResult:
         broken: list[str] = []
         interrupted = False
         try:
@@ -107,15 +107,21 @@ class _ChaosRun:
             broken.append(str(error))
             self._print_timeline_entry(f"BROKEN: {error}")
         self._undo_all_faults()
-        asked, answered = (self._client.request_count, self._client.answer_count) if self._client else (0, 0)
-        broken += [each for each in [*self._stop_cluster(), *self._watcher.list_violations()] if each not in broken]
-        trends = tuple(self._sampler.compute_trends())
+        asked, answered = (
+            (self._discovery_client.request_count, self._discovery_client.answer_count)
+            if self._discovery_client
+            else (0, 0)
+        )
+        broken += [
+            each for each in [*self._stop_cluster(), *self._invariant_watcher.list_violations()] if each not in broken
+        ]
+        trends = tuple(self._usage_sampler.compute_trends())
         broken += [each.growth for each in trends if each.growth is not None]
-        return RunResult(
+        return ChaosRunResult(
             seconds=self._measure_elapsed_s(),
             steps=tuple(self._step_reports),
             failed_checks=tuple(broken),
-            trends=trends,
+            usage_trends=trends,
             request_count=asked,
             answer_count=answered,
             was_interrupted=interrupted,
@@ -130,13 +136,14 @@ class _ChaosRun:
     # One step
 
     def _start_cluster(self) -> None:
-        self._watcher.pause_answer_checks()
+        self._invariant_watcher.pause_answer_checks()
         self._cluster.launch()
-        took = self._wait_until_healthy(START_TIMEOUT_S)
-        if self._client is not None:
-            self._client.reset_counters()
+        took = self._wait_until_healthy(CLUSTER_START_TIMEOUT_S)
+        if self._discovery_client is not None:
+            self._discovery_client.reset_counters()
         members = sum(
-            each.role in {FaultTarget.MEMBER, FaultTarget.ETCD} for each in self._cluster.scan_processes().processes
+            each.role in {FaultTargetRole.MEMBER, FaultTargetRole.ETCD}
+            for each in self._cluster.scan_processes().processes
         )
         self._print_timeline_entry(f"{self._cluster.name} serves after {took:.1f} s: {members} members")
 
@@ -144,7 +151,7 @@ class _ChaosRun:
         self._sleep(step.delay_s)
         at_s, before = self._measure_elapsed_s(), self._cluster.scan_processes()
         done, skipped = self._inject_faults(step)
-        ends_launcher = any(_ends_launcher(action) for action in done)
+        ends_launcher = any(_is_fatal_to_launcher(action) for action in done)
         is_alone = len(step.planned_faults) == 1
         faults = tuple(self._active_faults)
         recovery_s = None
@@ -153,7 +160,7 @@ class _ChaosRun:
             if done:
                 recovery_s = self._wait_until_healthy(RECOVERY_TIMEOUT_S, ends_launcher=ends_launcher)
         finally:
-            report = StepReport(
+            report = ChaosStepReport(
                 number=step.number,
                 at_s=at_s,
                 faults=tuple(str(action.fault) for action in done),
@@ -170,40 +177,40 @@ class _ChaosRun:
         done: list[PlannedFault] = []
         skipped: list[str] = []
         # Whether the faults prevent answers is known only after the injection.
-        self._watcher.pause_answer_checks()
-        if self._client is not None:
-            self._client.reset_gap()
+        self._invariant_watcher.pause_answer_checks()
+        if self._discovery_client is not None:
+            self._discovery_client.reset_longest_answer_gap()
         for action in step.planned_faults:
             try:
                 self._active_faults.append(inject_fault(self._cluster, action))
                 done.append(action)
             except FaultNotPossibleError as error:
                 skipped.append(f"{action}: {error}")
-        if not any(fault.blocks_answers for fault in self._active_faults):
-            self._watcher.resume_answer_checks()
+        if not any(fault.may_disrupt_discovery for fault in self._active_faults):
+            self._invariant_watcher.resume_answer_checks()
         return done, skipped
 
     def _undo_faults_when_due(self, *, is_alone: bool) -> None:
         """Wait until each active fault's duration has passed, and undo the fault."""
         begun = time.monotonic()
         for fault in sorted(self._active_faults, key=lambda each: each.duration_s):
-            if is_alone and fault.expectation is not None:
-                self._await_expectation(fault)
+            if is_alone and fault.expected_reaction is not None:
+                self._await_expected_reaction(fault)
             self._sleep(begun + fault.duration_s - time.monotonic())
             if fault.undo is not None:
                 fault.undo()
             self._active_faults.remove(fault)
 
-    def _await_expectation(self, fault: InjectedFault) -> None:
-        expected = fault.expectation
-        give_up_at = time.monotonic() + EXPECTATION_TIMEOUT_S
+    def _await_expected_reaction(self, fault: InjectedFault) -> None:
+        expected = fault.expected_reaction
+        give_up_at = time.monotonic() + EXPECTED_REACTION_TIMEOUT_S
         while expected is not None:
             tree = self._cluster.fetch_status()
             if tree is not None and expected.is_met(tree):
                 return
             if time.monotonic() > give_up_at:
                 raise CheckFailedError(
-                    f"{fault.description}: waited {EXPECTATION_TIMEOUT_S:g} s in vain for {expected.description}"
+                    f"{fault.description}: waited {EXPECTED_REACTION_TIMEOUT_S:g} s in vain for {expected.description}"
                 )
             self._sleep(_POLL_INTERVAL_S)
 
@@ -216,17 +223,17 @@ class _ChaosRun:
         self._cluster.disk.free()
 
     def _check_after_step(self, faults: tuple[InjectedFault, ...], before: ProcessSnapshot, *, is_alone: bool) -> None:
-        self._raise_violations()
-        if self._client is not None and not any(each.blocks_answers for each in faults):
-            gap_s = self._client.measure_longest_gap_s()
-            if gap_s > MAX_ANSWER_GAP_S:
+        self._raise_on_violations()
+        if self._discovery_client is not None and not any(each.may_disrupt_discovery for each in faults):
+            gap_s = self._discovery_client.measure_longest_answer_gap_s()
+            if gap_s > MAX_DISCOVERY_OUTAGE_S:
                 raise CheckFailedError(
                     f"clients were without an answer for {gap_s:.1f} s, though no fault concerned the balancer"
                 )
-        if is_alone and any(each.touches_no_member for each in faults):
-            _expect_same_members(before, self._cluster.scan_processes())
-        self._watcher.resume_answer_checks()
-        self._sampler.take_samples(self._cluster.scan_processes())
+        if is_alone and any(each.must_not_restart_members for each in faults):
+            _assert_no_member_restarted(before, self._cluster.scan_processes())
+        self._invariant_watcher.resume_answer_checks()
+        self._usage_sampler.take_samples(self._cluster.scan_processes())
 
     # Recovery
 
@@ -238,9 +245,9 @@ class _ChaosRun:
         begun = time.monotonic()
         while True:
             ends_launcher = not self._relaunch_if_ended(expected=ends_launcher) and ends_launcher
-            self._raise_violations()
+            self._raise_on_violations()
             tree = self._cluster.fetch_status()
-            answers = None if self._client is None else self._client.get_latest_ports(since=begun)
+            answers = None if self._discovery_client is None else self._discovery_client.get_latest_ports(since=begun)
             waits = "the launcher has not ended, though it got a signal" if ends_launcher else None
             why = waits or explain_unhealthy_cluster(
                 self._cluster.config_copy.spec, tree, self._cluster.scan_processes(), answers
@@ -263,10 +270,10 @@ class _ChaosRun:
         self._cluster.launch()
         return True
 
-    def _raise_violations(self) -> None:
-        if wrong := [*self._watcher.list_violations(), *self._cluster.read_ended_jobs()]:
+    def _raise_on_violations(self) -> None:
+        if wrong := [*self._invariant_watcher.list_violations(), *self._cluster.read_premature_child_exits()]:
             raise CheckFailedError(wrong[0])
-        if self._client is not None and not self._client.is_running():
+        if self._discovery_client is not None and not self._discovery_client.is_running():
             raise CheckFailedError("the client has crashed, see above")
 
     def _sleep(self, seconds: float) -> None:
@@ -277,7 +284,7 @@ class _ChaosRun:
 
     def _stop_cluster(self) -> list[str]:
         """Stop the cluster, and return the violations during its shutdown, such as leftover processes."""
-        self._watcher.pause_answer_checks()
+        self._invariant_watcher.pause_answer_checks()
         if self._cluster.poll_exit_code() is not None:
             # That was reported before.
             return []
@@ -285,7 +292,7 @@ class _ChaosRun:
         code = self._cluster.stop()
         if code != 0:
             broken.append("the launcher did not stop" if code is None else f"the launcher stopped with {code}")
-        give_up_at = time.monotonic() + LEFTOVER_TIMEOUT_S
+        give_up_at = time.monotonic() + LEFTOVER_PROCESS_TIMEOUT_S
         while left := self._cluster.scan_processes().processes:
             if time.monotonic() > give_up_at:
                 broken.append(f"left behind: {', '.join(map(str, left))}")
@@ -294,8 +301,8 @@ class _ChaosRun:
         return broken
 
 
-def _expect_same_members(before: ProcessSnapshot, after: ProcessSnapshot) -> None:
-    roles = (FaultTarget.MEMBER, FaultTarget.ETCD)
+def _assert_no_member_restarted(before: ProcessSnapshot, after: ProcessSnapshot) -> None:
+    roles = (FaultTargetRole.MEMBER, FaultTargetRole.ETCD)
     was, now = (
         {each.name: each.pid for role in roles for each in seen.filter_by_role(role)} for seen in (before, after)
     )
@@ -303,5 +310,5 @@ def _expect_same_members(before: ProcessSnapshot, after: ProcessSnapshot) -> Non
         raise CheckFailedError(f"{', '.join(changed)} must keep the same process, but did not")
 
 
-def _ends_launcher(action: PlannedFault) -> bool:
-    return action.role is FaultTarget.LAUNCHER and action.fault in {Fault.KILL, Fault.TERMINATE}
+def _is_fatal_to_launcher(action: PlannedFault) -> bool:
+    return action.target_role is FaultTargetRole.LAUNCHER and action.fault in {FaultKind.KILL, FaultKind.TERMINATE}

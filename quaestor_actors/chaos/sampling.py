@@ -9,11 +9,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from quaestor_actors.adapters.members.processes import rss_bytes
-from quaestor_actors.chaos.plan import FaultTarget
+from quaestor_actors.chaos.plan import FaultTargetRole
 from quaestor_actors.chaos.processes import ObservedProcess, ProcessSnapshot
 from quaestor_actors.core.member_name import MemberName
 
-MIN_SAMPLES = 12
+MIN_SAMPLES_FOR_TREND = 12
 """The number of samples that is needed to detect growth in descriptors or memory."""
 MAX_DESCRIPTOR_GROWTH = 8
 """The largest increase in open file descriptors that does not count as a leak.
@@ -26,7 +26,7 @@ MAX_MEMORY_GROWTH_SHARE = 0.2
 
 Growth must exceed both limits, because allocators keep freed memory.
 """
-_QUARTERS = 4
+_TREND_SEGMENT_COUNT = 4
 _BYTES_PER_MB = 1e6
 
 
@@ -63,7 +63,7 @@ class UsageTrendSampler:
 
     def __init__(self) -> None:
         """Create a sampler that has no samples yet."""
-        self._series: dict[str, list[UsageSample]] = defaultdict(list)
+        self._samples_by_process_kind: dict[str, list[UsageSample]] = defaultdict(list)
 
     def take_samples(self, snapshot: ProcessSnapshot) -> None:
         """Record the descriptors and memory of every kind of process in a snapshot."""
@@ -72,14 +72,14 @@ class UsageTrendSampler:
             if seen.role is not None and (sample := _measure_process(seen.pid)) is not None:
                 measured[_classify_process(seen)].append(sample)
         for who, samples in measured.items():
-            self._series[who].append(_find_peak_usage(samples))
+            self._samples_by_process_kind[who].append(_find_peak_usage(samples))
 
     def compute_trends(self) -> list[UsageTrend]:
         """Return the descriptor and memory trend of each kind of process."""
-        return [compute_trend(who, series) for who, series in sorted(self._series.items())]
+        return [compute_usage_trend(who, series) for who, series in sorted(self._samples_by_process_kind.items())]
 
 
-def compute_trend(who: str, series: Sequence[UsageSample]) -> UsageTrend:
+def compute_usage_trend(who: str, series: Sequence[UsageSample]) -> UsageTrend:
     """Compute whether the descriptors or memory of one kind of process have grown.
 
     The median of the last quarter of the samples is compared with the maximum of the first quarter.
@@ -90,12 +90,12 @@ def compute_trend(who: str, series: Sequence[UsageSample]) -> UsageTrend:
         last=series[-1],
         highest=_find_peak_usage(series),
         samples=len(series),
-        growth=_describe_growth(who, series) if len(series) >= MIN_SAMPLES else None,
+        growth=_describe_growth(who, series) if len(series) >= MIN_SAMPLES_FOR_TREND else None,
     )
 
 
 def _describe_growth(who: str, series: Sequence[UsageSample]) -> str | None:
-    quarter = len(series) // _QUARTERS
+    quarter = len(series) // _TREND_SEGMENT_COUNT
     before, after = _find_peak_usage(series[:quarter]), series[-quarter:]
     descriptors = statistics.median(each.descriptors for each in after)
     memory_mb = statistics.median(each.memory_mb for each in after)
@@ -113,7 +113,9 @@ def _find_peak_usage(series: Sequence[UsageSample]) -> UsageSample:
 
 
 def _classify_process(seen: ObservedProcess) -> str:
-    return MemberName.parse(seen.name).agent if seen.role in {FaultTarget.MEMBER, FaultTarget.ETCD} else seen.name
+    return (
+        MemberName.parse(seen.name).agent if seen.role in {FaultTargetRole.MEMBER, FaultTargetRole.ETCD} else seen.name
+    )
 
 
 def _measure_process(pid: int) -> UsageSample | None:

@@ -6,7 +6,7 @@ import math
 import threading
 import time
 
-from quaestor_actors.chaos.checks import ClientAnswer, StaleAnswerChecker, describe_duplicate_members
+from quaestor_actors.chaos.checks import DiscoveryAnswer, StaleAnswerChecker, describe_duplicate_members
 from quaestor_actors.chaos.cluster import ChaosCluster
 from quaestor_actors.chaos.processes import ProcessSnapshot
 
@@ -24,7 +24,7 @@ class InvariantWatcher:
         self._violations: list[str] = []
         self._previous_snapshot: ProcessSnapshot | None = None
         self._stop_event = threading.Event()
-        self._thread = threading.Thread(target=self._run, name="watcher")
+        self._thread = threading.Thread(target=self._check_until_stopped, name="watcher")
         self._thread.start()
 
     def close(self) -> None:
@@ -32,7 +32,7 @@ class InvariantWatcher:
         self._stop_event.set()
         self._thread.join()
 
-    def add_answer(self, answer: ClientAnswer) -> None:
+    def add_answer(self, answer: DiscoveryAnswer) -> None:
         """Queue a balancer's answer to the discovery client for checking."""
         with self._lock:
             self._stale_answer_checker.add_answer(answer)
@@ -60,7 +60,7 @@ class InvariantWatcher:
         with self._lock:
             return [*self._violations, *crashed]
 
-    def _run(self) -> None:
+    def _check_until_stopped(self) -> None:
         while not self._stop_event.wait(_POLL_INTERVAL_S):
             snapshot = self._cluster.scan_processes()
             with self._lock:

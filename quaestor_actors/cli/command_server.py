@@ -67,7 +67,7 @@ class CommandRunner(Protocol):
 class HandoverRequest:
     """A client's request that the launcher run a command for it, with the client's umask and environment."""
 
-    fingerprint: tuple[str, ...]
+    runtime_fingerprint: tuple[str, ...]
     umask: int
     argv: tuple[str, ...]
     environment: Mapping[bytes, bytes]
@@ -209,10 +209,12 @@ def _serve_client(client: socket.socket, code: LoadedCode, runner: CommandRunner
         request = _parse_request(client.recv(handover.MAX_REQUEST_BYTES))
         if _has_same_runtime(request) and code.is_current():
             _apply_client_environment(request)
-            client.send(b"%s %d" % (handover.READY_MESSAGE, os.getpid()))
+            client.send(b"%s %d" % (handover.LAUNCHER_READY_MESSAGE, os.getpid()))
             client.settimeout(None)
-            confirmation, descriptors, _, _ = socket.recv_fds(client, len(handover.GO_MESSAGE), _DESCRIPTOR_COUNT)
-            if confirmation == handover.GO_MESSAGE:
+            confirmation, descriptors, _, _ = socket.recv_fds(
+                client, len(handover.CLIENT_CONFIRM_MESSAGE), _DESCRIPTOR_COUNT
+            )
+            if confirmation == handover.CLIENT_CONFIRM_MESSAGE:
                 _install_client_descriptors(descriptors)
                 exit_code = _run_command(runner, request.argv[1:])
     except KeyboardInterrupt:
@@ -233,7 +235,7 @@ def _parse_request(data: bytes) -> HandoverRequest:
     umask, count = (int(each) for each in fields[fingerprint_length : fingerprint_length + 2])
     words, environment = fields[fingerprint_length + 2 :][:count], fields[fingerprint_length + 2 :][count:]
     return HandoverRequest(
-        fingerprint=tuple(os.fsdecode(each) for each in fields[:fingerprint_length]),
+        runtime_fingerprint=tuple(os.fsdecode(each) for each in fields[:fingerprint_length]),
         umask=umask,
         argv=tuple(os.fsdecode(each) for each in words),
         environment={name: value for name, _, value in (each.partition(b"=") for each in environment)},
@@ -246,7 +248,7 @@ def _has_same_runtime(request: HandoverRequest) -> bool:
     Only then does the command have the same outcome as in the client's own process.
     """
     is_same_python = _select_python_variables(request.environment) == _select_python_variables(os.environb)
-    return is_same_python and request.fingerprint == handover.compute_runtime_fingerprint()
+    return is_same_python and request.runtime_fingerprint == handover.compute_runtime_fingerprint()
 
 
 def _select_python_variables(environment: Mapping[bytes, bytes]) -> dict[bytes, bytes]:

@@ -57,307 +57,307 @@ That is the order of their declarations.
 """
 
 
-def _declare(name: str, summary: str, section: HelpSection | None = None) -> Callable[[_ImportCommand], None]:
+def _declare_command(name: str, summary: str, section: HelpSection | None = None) -> Callable[[_ImportCommand], None]:
     """Return a decorator that registers a subcommand's import function in `COMMANDS`."""
     return lambda import_command: COMMANDS.update({name: CommandDeclaration(summary, section, import_command)})
 
 
-@_declare("init", "Write a configuration for your program.", HelpSection.BEGIN)
-def _import_init() -> click.Command:
+@_declare_command("init", "Write a configuration for your program.", HelpSection.BEGIN)
+def _import_init_command() -> click.Command:
     from quaestor_actors.cli.commands.init import init
 
     return init
 
 
-@_declare("import", "Translate the files of supervisord, pm2, systemd and others.")
-def _import_import() -> click.Command:
+@_declare_command("import", "Translate the files of supervisord, pm2, systemd and others.")
+def _import_import_command() -> click.Command:
     from quaestor_actors.cli.commands.importing import import_
 
     return import_
 
 
-@_declare("check", "Check the configuration for errors.", HelpSection.BEGIN)
-def _import_check() -> click.Command:
+@_declare_command("check", "Check the configuration for errors.", HelpSection.BEGIN)
+def _import_check_command() -> click.Command:
     from quaestor_actors.cli.commands.check import check
 
     return check
 
 
-@_declare("cluster", "Run your cluster, or the sample, until Ctrl+C.", HelpSection.BEGIN)
-def _import_cluster() -> click.Command:
+@_declare_command("cluster", "Run your cluster, or the sample, until Ctrl+C.", HelpSection.BEGIN)
+def _import_cluster_command() -> click.Command:
     from quaestor_actors.cli.commands.launch import cluster
 
     return cluster
 
 
-@_declare("status", "Show the members of a running cluster.", HelpSection.BEGIN)
-def _import_status() -> click.Command:
+@_declare_command("status", "Show the members of a running cluster.", HelpSection.BEGIN)
+def _import_status_command() -> click.Command:
     from quaestor_actors.cli.commands.status import status
 
     return status
 
 
-@_declare("down", "Stop a running cluster.", HelpSection.BEGIN)
-def _import_down() -> click.Command:
+@_declare_command("down", "Stop a running cluster.", HelpSection.BEGIN)
+def _import_down_command() -> click.Command:
     from quaestor_actors.cli.commands.down import down
 
     return down
 
 
-@_declare("logs", "Show the output of members.", HelpSection.LOOK)
-def _import_logs() -> click.Command:
+@_declare_command("logs", "Show the output of members.", HelpSection.LOOK)
+def _import_logs_command() -> click.Command:
     from quaestor_actors.cli.commands.logs import logs
 
     return logs
 
 
-@_declare("explain", "Show why a member is in its state, and what to do.", HelpSection.LOOK)
-def _import_explain() -> click.Command:
+@_declare_command("explain", "Show why a member is in its state, and what to do.", HelpSection.LOOK)
+def _import_explain_command() -> click.Command:
     from quaestor_actors.cli.commands.explain import explain
 
     return explain
 
 
-@_declare("events", "Show the events of a running or stopped cluster.", HelpSection.LOOK)
-def _import_events() -> click.Command:
+@_declare_command("events", "Show the events of a running or stopped cluster.", HelpSection.LOOK)
+def _import_events_command() -> click.Command:
     from quaestor_actors.cli.commands.events import events
 
     return events
 
 
-@_declare("top", "Watch the members, with CPU, memory and load.", HelpSection.LOOK)
-def _import_top() -> click.Command:
+@_declare_command("top", "Watch the members, with CPU, memory and load.", HelpSection.LOOK)
+def _import_top_command() -> click.Command:
     from quaestor_actors.cli.commands.top import top
 
     return top
 
 
-@_declare("tree", "Show the actors and members as a tree.", HelpSection.LOOK)
-def _import_tree() -> click.Command:
+@_declare_command("tree", "Show the actors and members as a tree.", HelpSection.LOOK)
+def _import_tree_command() -> click.Command:
     from quaestor_actors.cli.commands.status import tree
 
     return tree
 
 
-@_declare("hosts", "Show the hosts of a cluster.", HelpSection.LOOK)
-def _import_hosts() -> click.Command:
+@_declare_command("hosts", "Show the hosts of a cluster.", HelpSection.LOOK)
+def _import_hosts_command() -> click.Command:
     from quaestor_actors.cli.commands.hosts import hosts
 
     return hosts
 
 
-@_declare("wait", "Wait until members are serving, or have stopped.", HelpSection.LOOK)
-def _import_wait() -> click.Command:
+@_declare_command("wait", "Wait until members are serving, or have stopped.", HelpSection.LOOK)
+def _import_wait_command() -> click.Command:
     from quaestor_actors.cli.commands.wait import wait
 
     return wait
 
 
-@_declare("doctor", "Find problems with the clusters on this machine.", HelpSection.LOOK)
-def _import_doctor() -> click.Command:
+@_declare_command("doctor", "Find problems with the clusters on this machine.", HelpSection.LOOK)
+def _import_doctor_command() -> click.Command:
     from quaestor_actors.cli.commands.doctor import doctor
 
     return doctor
 
 
-@_declare("notify", "Show the receivers of incidents, or send a test message.")
-def _import_notify() -> click.Command:
+@_declare_command("notify", "Show the receivers of incidents, or send a test message.")
+def _import_notify_command() -> click.Command:
     from quaestor_actors.cli.commands.notify import notify
 
     return notify
 
 
-@_declare("restart", "Stop members gracefully, and start them again.", HelpSection.CHANGE)
-def _import_restart() -> click.Command:
+@_declare_command("restart", "Stop members gracefully, and start them again.", HelpSection.CHANGE)
+def _import_restart_command() -> click.Command:
     from quaestor_actors.cli.commands.control import restart
 
     return restart
 
 
-@_declare("stop", "Stop members until you start them again.", HelpSection.CHANGE)
-def _import_stop() -> click.Command:
+@_declare_command("stop", "Stop members until you start them again.", HelpSection.CHANGE)
+def _import_stop_command() -> click.Command:
     from quaestor_actors.cli.commands.control import stop
 
     return stop
 
 
-@_declare("start", "Start members, or put drained ones back into discovery.", HelpSection.CHANGE)
-def _import_start() -> click.Command:
+@_declare_command("start", "Start members, or put drained ones back into discovery.", HelpSection.CHANGE)
+def _import_start_command() -> click.Command:
     from quaestor_actors.cli.commands.control import start
 
     return start
 
 
-@_declare("drain", "Take members out of discovery, and keep them running.", HelpSection.CHANGE)
-def _import_drain() -> click.Command:
+@_declare_command("drain", "Take members out of discovery, and keep them running.", HelpSection.CHANGE)
+def _import_drain_command() -> click.Command:
     from quaestor_actors.cli.commands.control import drain
 
     return drain
 
 
-@_declare("run-now", "Run a job now, and wait for its result.")
-def _import_run_now() -> click.Command:
+@_declare_command("run-now", "Run a job now, and wait for its result.")
+def _import_run_now_command() -> click.Command:
     from quaestor_actors.cli.commands.control import run_now
 
     return run_now
 
 
-@_declare("scale", "Change the number of members of an agent.", HelpSection.CHANGE)
-def _import_scale() -> click.Command:
+@_declare_command("scale", "Change the number of members of an agent.", HelpSection.CHANGE)
+def _import_scale_command() -> click.Command:
     from quaestor_actors.cli.commands.scale import scale
 
     return scale
 
 
-@_declare("plan", "Show what the configuration files would change.", HelpSection.CHANGE)
-def _import_plan() -> click.Command:
+@_declare_command("plan", "Show what the configuration files would change.", HelpSection.CHANGE)
+def _import_plan_command() -> click.Command:
     from quaestor_actors.cli.commands.plan import plan
 
     return plan
 
 
-@_declare("apply", "Read the configuration again, and wait until it is in force.", HelpSection.CHANGE)
-def _import_apply() -> click.Command:
+@_declare_command("apply", "Read the configuration again, and wait until it is in force.", HelpSection.CHANGE)
+def _import_apply_command() -> click.Command:
     from quaestor_actors.cli.commands.apply import apply
 
     return apply
 
 
-@_declare("promote", "Give the canaries' configuration to all members.")
-def _import_promote() -> click.Command:
+@_declare_command("promote", "Give the canaries' configuration to all members.")
+def _import_promote_command() -> click.Command:
     from quaestor_actors.cli.commands.trial import promote
 
     return promote
 
 
-@_declare("abort", "Roll back a configuration that is on trial.")
-def _import_abort() -> click.Command:
+@_declare_command("abort", "Roll back a configuration that is on trial.")
+def _import_abort_command() -> click.Command:
     from quaestor_actors.cli.commands.trial import abort
 
     return abort
 
 
-@_declare("history", "Show the configurations that were in force.", HelpSection.CHANGE)
-def _import_history() -> click.Command:
+@_declare_command("history", "Show the configurations that were in force.", HelpSection.CHANGE)
+def _import_history_command() -> click.Command:
     from quaestor_actors.cli.commands.history import history
 
     return history
 
 
-@_declare("rollback", "Roll back to a previous configuration.", HelpSection.CHANGE)
-def _import_rollback() -> click.Command:
+@_declare_command("rollback", "Roll back to a previous configuration.", HelpSection.CHANGE)
+def _import_rollback_command() -> click.Command:
     from quaestor_actors.cli.commands.rollback import rollback
 
     return rollback
 
 
-@_declare("backup", "Write shared states and the records of jobs to a file.")
-def _import_backup() -> click.Command:
+@_declare_command("backup", "Write shared states and the records of jobs to a file.")
+def _import_backup_command() -> click.Command:
     from quaestor_actors.cli.commands.backup import backup
 
     return backup
 
 
-@_declare("restore", "Restore a backup, and raise all fencing tokens.")
-def _import_restore() -> click.Command:
+@_declare_command("restore", "Restore a backup, and raise all fencing tokens.")
+def _import_restore_command() -> click.Command:
     from quaestor_actors.cli.commands.backup import restore
 
     return restore
 
 
-@_declare("discover", "Ask the balancer where a service is.", HelpSection.SERVICES)
-def _import_discover() -> click.Command:
+@_declare_command("discover", "Ask the balancer where a service is.", HelpSection.SERVICES)
+def _import_discover_command() -> click.Command:
     from quaestor_actors.cli.commands.discover import discover
 
     return discover
 
 
-@_declare("health", "Ask a server whether it is serving.", HelpSection.SERVICES)
-def _import_health() -> click.Command:
+@_declare_command("health", "Ask a server whether it is serving.", HelpSection.SERVICES)
+def _import_health_command() -> click.Command:
     from quaestor_actors.cli.commands.health import health
 
     return health
 
 
-@_declare("load", "Ask a server how busy it is.")
-def _import_load() -> click.Command:
+@_declare_command("load", "Ask a server how busy it is.")
+def _import_load_command() -> click.Command:
     from quaestor_actors.cli.commands.load import load
 
     return load
 
 
-@_declare("registry", "Show the registered services, or remove an entry.", HelpSection.SERVICES)
-def _import_registry() -> click.Command:
+@_declare_command("registry", "Show the registered services, or remove an entry.", HelpSection.SERVICES)
+def _import_registry_command() -> click.Command:
     from quaestor_actors.cli.commands.registry import registry
 
     return registry
 
 
-@_declare("xds", "Show the xDS clients, and what each has received.")
-def _import_xds() -> click.Command:
+@_declare_command("xds", "Show the xDS clients, and what each has received.")
+def _import_xds_command() -> click.Command:
     from quaestor_actors.cli.commands.xds import xds
 
     return xds
 
 
-@_declare("api", "Print the address of the HTTP API, or a token for it.")
-def _import_api() -> click.Command:
+@_declare_command("api", "Print the address of the HTTP API, or a token for it.")
+def _import_api_command() -> click.Command:
     from quaestor_actors.cli.commands.api import api
 
     return api
 
 
-@_declare("xds-bootstrap", "Print what gRPC clients need to use xDS.", HelpSection.SERVICES)
-def _import_xds_bootstrap() -> click.Command:
+@_declare_command("xds-bootstrap", "Print what gRPC clients need to use xDS.", HelpSection.SERVICES)
+def _import_xds_bootstrap_command() -> click.Command:
     from quaestor_actors.cli.commands.xds_bootstrap import xds_bootstrap
 
     return xds_bootstrap
 
 
-@_declare("peers", "Show groups of services, their members and leaders.", HelpSection.SERVICES)
-def _import_peers() -> click.Command:
+@_declare_command("peers", "Show groups of services, their members and leaders.", HelpSection.SERVICES)
+def _import_peers_command() -> click.Command:
     from quaestor_actors.cli.commands.peers import peers
 
     return peers
 
 
-@_declare("load-balancer", "Run only the balancer, for services that run elsewhere.")
-def _import_load_balancer() -> click.Command:
+@_declare_command("load-balancer", "Run only the balancer, for services that run elsewhere.")
+def _import_load_balancer_command() -> click.Command:
     from quaestor_actors.cli.commands.launch import load_balancer
 
     return load_balancer
 
 
-@_declare("install-service", "Write the systemd unit file for a cluster.")
-def _import_install_service() -> click.Command:
+@_declare_command("install-service", "Write the systemd unit file for a cluster.")
+def _import_install_service_command() -> click.Command:
     from quaestor_actors.cli.commands.install_service import install_service
 
     return install_service
 
 
-@_declare("chaos", "Inject faults into a test cluster, and check that it recovers.")
-def _import_chaos() -> click.Command:
+@_declare_command("chaos", "Inject faults into a test cluster, and check that it recovers.")
+def _import_chaos_command() -> click.Command:
     from quaestor_actors.cli.commands.chaos import chaos
 
     return chaos
 
 
-@_declare("schema", "Print the JSON schema of a configuration file, for editors.")
-def _import_schema() -> click.Command:
+@_declare_command("schema", "Print the JSON schema of a configuration file, for editors.")
+def _import_schema_command() -> click.Command:
     from quaestor_actors.cli.commands.schema import schema
 
     return schema
 
 
-@_declare("completion", "Print the completion script for a shell.")
-def _import_completion() -> click.Command:
+@_declare_command("completion", "Print the completion script for a shell.")
+def _import_completion_command() -> click.Command:
     from quaestor_actors.cli.commands.completion import completion
 
     return completion
 
 
-@_declare("version", "Show the versions of quaestor and its libraries.")
-def _import_version() -> click.Command:
+@_declare_command("version", "Show the versions of quaestor and its libraries.")
+def _import_version_command() -> click.Command:
     from quaestor_actors.cli.commands.version import version
 
     return version

@@ -25,7 +25,7 @@ HANDOVER_COMMANDS = frozenset(
 """The commands that can be delegated to a launcher, because they finish soon and never prompt."""
 COMMAND_ALIASES = frozenset({"describe", "ls", "ps", "tail"})
 """The aliases, such as `ps`, of the commands that can be delegated to a launcher."""
-_ENDLESS_OPTION_CHARS = "fFwW"
+_FOLLOW_OR_WATCH_INITIALS = "fFwW"
 """The initials of `--follow` and `--watch`, the options that make a command run until Ctrl+C."""
 
 HANDOVER_VARIABLE, HANDOVER_OFF = "QUAESTOR_HANDOVER", "off"
@@ -35,20 +35,20 @@ Each command then runs in its own process, and a launcher accepts none.
 """
 SOCKET_NAME = "commands.sock"
 
-MIN_TIMEOUT_S = 0.1
+MIN_HANDOVER_TIMEOUT_S = 0.1
 """The minimum seconds to wait for a launcher to be ready to run a command.
 
 It needs 5 ms.
 """
-_TIMEOUT_FACTOR = 2.0
+_TIMEOUT_PER_STARTUP_TIME = 2.0
 """The multiple of this process's start-up time that it waits for a launcher on a busy machine.
 
-The timeout never exceeds `MAX_TIMEOUT_S`.
+The timeout never exceeds `MAX_HANDOVER_TIMEOUT_S`.
 """
-MAX_TIMEOUT_S = 1.0
-READY_MESSAGE = b"ready"
+MAX_HANDOVER_TIMEOUT_S = 1.0
+LAUNCHER_READY_MESSAGE = b"ready"
 """The launcher's reply that it is ready to run the command, followed by the pid that will run it."""
-GO_MESSAGE = b"go"
+CLIENT_CONFIRM_MESSAGE = b"go"
 """The client's confirmation to the launcher that it still waits for the command to run.
 
 Without it the command does not begin, so it is never run twice.
@@ -60,7 +60,7 @@ A process's environment may be larger than this.
 """
 
 
-def can_hand_over(arguments: list[str]) -> bool:
+def can_run_in_launcher(arguments: list[str]) -> bool:
     """Return whether a launcher can run this command with the same result as this process."""
     if (
         not arguments
@@ -68,7 +68,7 @@ def can_hand_over(arguments: list[str]) -> bool:
         or os.environ.get(HANDOVER_VARIABLE) == HANDOVER_OFF
     ):
         return False
-    if any(_may_be_endless(each) for each in arguments[1:]):
+    if any(_may_be_follow_or_watch(each) for each in arguments[1:]):
         return False
     streams = ((sys.stdin, sys.__stdin__), (sys.stdout, sys.__stdout__), (sys.stderr, sys.__stderr__))
     if any(stream is None or stream is not usual for stream, usual in streams):
@@ -78,11 +78,11 @@ def can_hand_over(arguments: list[str]) -> bool:
     return sys.getfilesystemencoding() == "utf-8" and not is_debugged
 
 
-def _may_be_endless(argument: str) -> bool:
+def _may_be_follow_or_watch(argument: str) -> bool:
     """Return whether an argument may be --follow or --watch, alone or among other short options (`-fn5`)."""
     if argument.startswith("--"):
-        return argument[2:3] in _ENDLESS_OPTION_CHARS
-    return argument.startswith("-") and any(char in argument for char in _ENDLESS_OPTION_CHARS)
+        return argument[2:3] in _FOLLOW_OR_WATCH_INITIALS
+    return argument.startswith("-") and any(char in argument for char in _FOLLOW_OR_WATCH_INITIALS)
 
 
 def hand_over(arguments: list[str]) -> int | None:
@@ -100,7 +100,7 @@ def hand_over(arguments: list[str]) -> int | None:
         import signal
 
         answer, _, pid = connection.recv(64).partition(b" ")
-        _forward_signals(system_calls.pidfd_open(int(pid if answer == READY_MESSAGE else b"")))
+        _forward_signals(system_calls.pidfd_open(int(pid if answer == LAUNCHER_READY_MESSAGE else b"")))
     except (OSError, ValueError):
         connection.close()
         return None
@@ -184,7 +184,7 @@ def _compute_timeout_s() -> float:
     with open("/proc/self/stat", "rb") as file:  # noqa: PTH123 - pathlib takes milliseconds
         started_at = int(file.read().rpartition(b")")[2].split()[19]) / os.sysconf("SC_CLK_TCK")
     started_within_s = time.clock_gettime(time.CLOCK_BOOTTIME) - started_at
-    return min(max(MIN_TIMEOUT_S, _TIMEOUT_FACTOR * started_within_s), MAX_TIMEOUT_S)
+    return min(max(MIN_HANDOVER_TIMEOUT_S, _TIMEOUT_PER_STARTUP_TIME * started_within_s), MAX_HANDOVER_TIMEOUT_S)
 
 
 def _list_base_directories() -> tuple[str, ...]:
@@ -227,7 +227,7 @@ def _confirm_request(connection: _socket.socket) -> None:
     """
     directory = os.open(".", os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     descriptors = b"".join(each.to_bytes(4, sys.byteorder) for each in (0, 1, 2, directory))
-    connection.sendmsg([GO_MESSAGE], [(_socket.SOL_SOCKET, _socket.SCM_RIGHTS, descriptors)])
+    connection.sendmsg([CLIENT_CONFIRM_MESSAGE], [(_socket.SOL_SOCKET, _socket.SCM_RIGHTS, descriptors)])
     os.close(directory)
 
 

@@ -55,7 +55,7 @@ def run_launcher(
             on_change=narrator.changed,
             print_line=narrator.say,
             on_reload=narrator.reloaded,
-            on_waiting=narrator.waiting,
+            on_shutdown_wait=narrator.waiting,
             on_ready=ready,
         ),
         source=source,
@@ -80,4 +80,4 @@ def _create_command_socket(
 
         command_server.serve(listener, first, code, load_runner(), cluster=cluster)
 
-    return CommandSocket(runtime_directory.find_base_directory(environ) / cluster / handover.SOCKET_NAME, serve)
+    return CommandSocket(runtime_directory.find_runtime_base_directory(environ) / cluster / handover.SOCKET_NAME, serve)

@@ -29,7 +29,7 @@ def _run_command(arguments: list[str]) -> None:
     from quaestor_actors.cli import handover
 
     try:
-        code = handover.hand_over(arguments) if handover.can_hand_over(arguments) else None
+        code = handover.hand_over(arguments) if handover.can_run_in_launcher(arguments) else None
     except KeyboardInterrupt:
         # Nothing was begun.
         sys.exit(_INTERRUPTED_EXIT_CODE)

@@ -32,13 +32,13 @@ def choose_new_config_path(directory: Path, *, force: bool) -> Path:
     """
     # Only these commands need the package of the configuration, and only when they run.
     from quaestor_actors.config import CLUSTER_FILE
-    from quaestor_actors.config.locate import LEGACY_COMBINED_FILE, find_name_variants, select_config_file
+    from quaestor_actors.config.locate import LEGACY_COMBINED_FILE, find_files_in_any_spelling, select_config_file
 
     absolute_directory = build_stable_path(directory)
     file = select_config_file(absolute_directory, CLUSTER_FILE)
     there = [
-        *find_name_variants(absolute_directory, CLUSTER_FILE),
-        *find_name_variants(absolute_directory, LEGACY_COMBINED_FILE),
+        *find_files_in_any_spelling(absolute_directory, CLUSTER_FILE),
+        *find_files_in_any_spelling(absolute_directory, LEGACY_COMBINED_FILE),
     ]
     if there and not force:
         raise ConflictError(f"{directory / there[0].name} is there already; nothing was written (--force replaces it)")

@@ -42,7 +42,8 @@ def complete_cluster_names(_context: click.Context, _parameter: click.Parameter,
 
     try:
         names = [
-            directory.name for directory in list_running_clusters(runtime_directory.find_base_directory(os.environ))
+            directory.name
+            for directory in list_running_clusters(runtime_directory.find_runtime_base_directory(os.environ))
         ]
     except QuaestorError:
         return []
@@ -80,7 +81,7 @@ hosts_option = click.option(
     help="Act on these hosts, one at a time, until one fails. Default: only this host.",
 )
 
-carry_option = click.option(
+copy_config_to_hosts_option = click.option(
     "--carry", is_flag=True, help="With --hosts: copy this host's configuration files to those hosts."
 )
 

@@ -14,10 +14,12 @@ import click
 
 from quaestor_actors.cli.options import SecondsParamType
 from quaestor_actors.core.location import join_address
-from quaestor_actors.operations.queries.server_access import ConnectionOptions
+from quaestor_actors.operations.queries.server_access import GrpcConnectionOptions
 
 MAX_PORT = 65535
-_ADDRESS = re.compile(r"(?:\[(?P<bracketed>[^\]]+)\]|(?P<plain>[^:\[\]\s/]+)):(?P<port>[1-9][0-9]{0,4})", re.ASCII)
+_ADDRESS_PATTERN = re.compile(
+    r"(?:\[(?P<bracketed>[^\]]+)\]|(?P<plain>[^:\[\]\s/]+)):(?P<port>[1-9][0-9]{0,4})", re.ASCII
+)
 
 
 def parse_address(text: str) -> tuple[str, int]:
@@ -26,7 +28,7 @@ def parse_address(text: str) -> tuple[str, int]:
     Raises:
         click.UsageError: the text is not an address.
     """
-    parts = _ADDRESS.fullmatch(text)
+    parts = _ADDRESS_PATTERN.fullmatch(text)
     if parts is None or int(parts["port"]) > MAX_PORT:
         raise click.UsageError(f"{text!r} is not HOST:PORT; an IPv6 address is written [::1]:5161")
     return parts["bracketed"] or parts["plain"], int(parts["port"])
@@ -45,7 +47,7 @@ def add_server_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the TLS and timeout options to a command; it gets their values as the argument `access`."""
 
     @wraps(command)
-    def with_access(
+    def with_connection_options(
         *arguments: Any,
         timeout_s: float,
         use_tls: bool,
@@ -58,7 +60,7 @@ def add_server_options(command: Callable[..., Any]) -> Callable[..., Any]:
         if client_key is not None and client_certificate is None:
             raise click.UsageError("--client-key needs a --client-certificate")
         means_tls = (ca_certificate, client_certificate, server_name) != (None, None, None)
-        access = ConnectionOptions(
+        access = GrpcConnectionOptions(
             timeout_s=timeout_s,
             use_tls=use_tls or means_tls,
             ca_certificate=ca_certificate,
@@ -68,7 +70,7 @@ def add_server_options(command: Callable[..., Any]) -> Callable[..., Any]:
         )
         return command(*arguments, access=access, **others)
 
-    decorated: Callable[..., Any] = with_access
+    decorated: Callable[..., Any] = with_connection_options
     for option in (
         click.option(
             "--timeout",

@@ -45,9 +45,9 @@ def complete_selectors(context: click.Context, _parameter: click.Parameter, inco
     return _filter_by_prefix((*agents, *members, *on_hosts), incomplete)
 
 
-def complete_subjects(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
+def complete_all_selector_names(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
     """Return shell completions for members, agents, services, groups and the peers of groups."""
-    groups = _fetch_groups_quietly()
+    groups = _fetch_groups_ignoring_errors()
     names = [group.group for group in groups]
     names += [f"{group.group}/{peer.identifier}" for group in groups for peer in group.peers]
     of_cluster = complete_selectors(context, parameter, incomplete)
@@ -58,7 +58,9 @@ def complete_subjects(context: click.Context, parameter: click.Parameter, incomp
 
 def complete_group_names(_context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
     """Return shell completions for the groups that services on this machine have joined."""
-    return list(dict.fromkeys(each.group for each in _fetch_groups_quietly() if each.group.startswith(incomplete)))
+    return list(
+        dict.fromkeys(each.group for each in _fetch_groups_ignoring_errors() if each.group.startswith(incomplete))
+    )
 
 
 def complete_peer_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
@@ -67,14 +69,14 @@ def complete_peer_names(context: click.Context, _parameter: click.Parameter, inc
 
     return [
         peer.identifier
-        for group in _fetch_groups_quietly()
+        for group in _fetch_groups_ignoring_errors()
         if group.group == context.params.get("group")
         for peer in group.peers
         if peer.role == PeerRole.FOLLOWS and peer.identifier.startswith(incomplete)
     ]
 
 
-def _fetch_groups_quietly() -> tuple[GroupView, ...]:
+def _fetch_groups_ignoring_errors() -> tuple[GroupView, ...]:
     from quaestor_actors.operations.queries.peers import fetch_groups
 
     try:

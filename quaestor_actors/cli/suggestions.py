@@ -24,7 +24,7 @@ _MIN_LENGTH_FOR_TWO_TYPOS = 6
 A shorter word could be any other word.
 """
 
-WORDS_BY_HINT = {
+FOREIGN_COMMANDS_BY_HINT = {
     "`quaestor status` shows the members, and `quaestor explain MEMBER` all about one": (
         "list show get info stat state st l slist jlist prettylist pid pids id port ports member processes process "
         "units jobs container containers pods pod agent agents avail cluster-info clusters sysinfos numprocesses "
@@ -123,7 +123,9 @@ WORDS_BY_HINT = {
 }
 """The command names of other tools, keyed by the hint that names the `quaestor` equivalent."""
 
-_HINTS_BY_WORD = {word: instead for instead, words in WORDS_BY_HINT.items() for word in words.split()}
+_HINTS_BY_FOREIGN_COMMAND = {
+    word: instead for instead, words in FOREIGN_COMMANDS_BY_HINT.items() for word in words.split()
+}
 
 _FOREIGN_OPTIONS = {
     "--lines": "--tail --number --num --limit --count --last",
@@ -174,8 +176,8 @@ def suggest_command(word: str, commands: Iterable[str]) -> str:
         word: the unknown word, in lower case.
         commands: all words that are commands.
     """
-    if word in _HINTS_BY_WORD:
-        return _HINTS_BY_WORD[word]
+    if word in _HINTS_BY_FOREIGN_COMMAND:
+        return _HINTS_BY_FOREIGN_COMMAND[word]
     if re.fullmatch(r"[^/]+/\d+(@.+)?", word):
         return "a command comes first, such as `quaestor explain MEMBER`"
     known = set(commands)

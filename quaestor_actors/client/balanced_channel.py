@@ -19,22 +19,22 @@ from typing import Any, Self
 import grpc
 
 from quaestor_actors.client.balancers import Balancers
-from quaestor_actors.client.calls import BalancedCall, TryRunner
+from quaestor_actors.client.calls import BalancedCall, CallAttemptRunner
 from quaestor_actors.client.connections import CHANNEL_OPTIONS, ChannelPool
 from quaestor_actors.client.errors import CallCancelledError, ClientError
-from quaestor_actors.client.routing import AskBalancer, CallTry, RetryBudget, Router, UsualDuration
+from quaestor_actors.client.routing import AskBalancerStep, CallAttempt, CallRouter, DurationEstimate, RetryBudget
 from quaestor_actors.client.service_location import ServiceLocation
 from quaestor_actors.util.tracing import add_trace_metadata, bypass_interceptors
 
 log = logging.getLogger(__name__)
 
-Options = Iterable[tuple[str, Any]]
+GrpcChannelOptions = Iterable[tuple[str, Any]]
 """gRPC's channel options."""
 
-MethodBinder = Callable[[grpc.Channel], Any]
+GrpcMethodFactory = Callable[[grpc.Channel], Any]
 """A function that returns gRPC's own callable for a method on a given channel."""
 
-Subscriber = Callable[[grpc.ChannelConnectivity], None]
+ConnectivityCallback = Callable[[grpc.ChannelConnectivity], None]
 
 
 def balanced_channel(  # noqa: PLR0913 - those of gRPC's channels, and a few of its own
@@ -42,7 +42,7 @@ def balanced_channel(  # noqa: PLR0913 - those of gRPC's channels, and a few of 
     balancers: Balancers,
     *,
     credentials: grpc.ChannelCredentials | None = None,
-    options: Options = (),
+    options: GrpcChannelOptions = (),
     compression: grpc.Compression | None = None,
     max_tries: int = 3,
     stick_s: float = 0.0,
@@ -86,45 +86,47 @@ def balanced_channel(  # noqa: PLR0913 - those of gRPC's channels, and a few of 
         return grpc.secure_channel(location.address, credentials, options=all_options, compression=compression)
 
     connections = ChannelPool(connect, idle_s=idle_s)
-    router = Router(service, balancers.watches, connections, stick_s=stick_s, may_skip_balancer=xds)
-    return _BalancedChannel(BlockingCaller(router, balancers), max_tries=max_tries)
+    router = CallRouter(service, balancers.watches, connections, stick_s=stick_s, may_skip_balancer=xds)
+    return _BalancedChannel(BlockingCallRouter(router, balancers), max_tries=max_tries)
 
 
 class _BalancedChannel(grpc.Channel):
     """A gRPC channel whose methods choose a location for each call."""
 
-    def __init__(self, caller: BlockingCaller, *, max_tries: int) -> None:
-        self._caller = caller
+    def __init__(self, caller: BlockingCallRouter, *, max_tries: int) -> None:
+        self._call_router = caller
         self._router = caller.router
         self._max_tries = max_tries
         # By method, because a program may make a stub for each call.
-        self._durations_by_method: defaultdict[str, UsualDuration] = defaultdict(UsualDuration)
-        self._subscribers: dict[Subscriber, grpc.ChannelConnectivity | None] = {}
+        self._durations_by_method: defaultdict[str, DurationEstimate] = defaultdict(DurationEstimate)
+        self._subscribers: dict[ConnectivityCallback, grpc.ChannelConnectivity | None] = {}
         """The subscribers, each with the last state that it was notified of."""
         self._notify_lock = threading.RLock()
 
     def unary_unary(self, method: str, *serializers: Any, **more: Any) -> Any:
-        bind = _make_binder("unary_unary", method, serializers, more)
+        bind = _make_grpc_method_factory("unary_unary", method, serializers, more)
         return UnaryResponseMethod(
-            self._caller, bind, max_tries=self._max_tries, usual_duration=self._durations_by_method[method]
+            self._call_router, bind, max_tries=self._max_tries, usual_duration=self._durations_by_method[method]
         )
 
     def unary_stream(self, method: str, *serializers: Any, **more: Any) -> Any:
         return StreamResponseMethod(
-            self._caller, _make_binder("unary_stream", method, serializers, more), max_tries=self._max_tries
+            self._call_router,
+            _make_grpc_method_factory("unary_stream", method, serializers, more),
+            max_tries=self._max_tries,
         )
 
     def stream_unary(self, method: str, *serializers: Any, **more: Any) -> Any:
         return UnaryResponseMethod(
-            self._caller, _make_binder("stream_unary", method, serializers, more), max_tries=None
+            self._call_router, _make_grpc_method_factory("stream_unary", method, serializers, more), max_tries=None
         )
 
     def stream_stream(self, method: str, *serializers: Any, **more: Any) -> Any:
         return StreamResponseMethod(
-            self._caller, _make_binder("stream_stream", method, serializers, more), max_tries=None
+            self._call_router, _make_grpc_method_factory("stream_stream", method, serializers, more), max_tries=None
         )
 
-    def subscribe(self, callback: Subscriber, try_to_connect: bool = False) -> None:  # noqa: FBT001, FBT002 - gRPC's
+    def subscribe(self, callback: ConnectivityCallback, try_to_connect: bool = False) -> None:  # noqa: FBT001, FBT002 - gRPC's
         watch = self._router.watch
         with self._notify_lock:
             if not self._subscribers:
@@ -135,14 +137,14 @@ class _BalancedChannel(grpc.Channel):
         # Not on this thread: `grpc.channel_ready_future` subscribes while it holds a lock.
         threading.Thread(target=self._notify_subscribers, name="connectivity", daemon=True).start()
 
-    def unsubscribe(self, callback: Subscriber) -> None:
+    def unsubscribe(self, callback: ConnectivityCallback) -> None:
         # Without the lock, because a subscriber may hold one of its own for which its callback waits.
         self._subscribers.pop(callback, None)
 
     def close(self) -> None:
         self._subscribers.clear()
         self._router.watch.remove_listener(self._notify_subscribers)
-        for channel in self._router.connections.close_and_remove_all():
+        for channel in self._router.connections.close_and_pop_channels():
             channel.close()
 
     def __enter__(self) -> Self:
@@ -168,31 +170,33 @@ class _BalancedChannel(grpc.Channel):
                 self._router.watch.remove_listener(self._notify_subscribers)
 
 
-def _make_binder(kind: str, method: str, serializers: tuple[Any, ...], more: dict[str, Any]) -> MethodBinder:
+def _make_grpc_method_factory(
+    kind: str, method: str, serializers: tuple[Any, ...], more: dict[str, Any]
+) -> GrpcMethodFactory:
     return lambda channel: getattr(channel, kind)(method, *serializers, **more)
 
 
-class BlockingCaller:
+class BlockingCallRouter:
     """Routes each attempt of a synchronous call, blocking to ask a balancer or to wait."""
 
-    def __init__(self, router: Router[grpc.Channel], balancers: Balancers) -> None:
+    def __init__(self, router: CallRouter[grpc.Channel], balancers: Balancers) -> None:
         """Store the router, and the balancers to ask."""
         self.router = router
         self._balancers = balancers
 
-    def route(self, attempts: RetryBudget, is_cancelled: Callable[[], bool] = bool) -> CallTry[grpc.Channel]:
+    def route(self, attempts: RetryBudget, is_cancelled: Callable[[], bool] = bool) -> CallAttempt[grpc.Channel]:
         """Choose the location for a call's next attempt, blocking if needed, and return the attempt.
 
         Raises:
             ClientError: There is no location, or the call was cancelled meanwhile.
         """
-        for channel in self.router.connections.remove_unused(time.monotonic()):
+        for channel in self.router.connections.remove_unused_channels(time.monotonic()):
             channel.close()
         steps = self.router.route(attempts)
         try:
             step = next(steps)
             while True:
-                if isinstance(step, AskBalancer):
+                if isinstance(step, AskBalancerStep):
                     try:
                         found = self._balancers.pick(self.router.service, avoid=step.avoid, timeout_s=step.timeout_s)
                     except ClientError as error:
@@ -208,12 +212,12 @@ class BlockingCaller:
                     raise CallCancelledError("Locally cancelled by application!")
                 step = next(steps)
         except StopIteration as stop:
-            attempt: CallTry[grpc.Channel] = stop.value
+            attempt: CallAttempt[grpc.Channel] = stop.value
             return attempt
 
     def start(self, attempts: RetryBudget, start: Callable[[grpc.Channel, float | None], Any]) -> BalancedCall:
         """Start a non-blocking call, and return its future or response stream."""
-        return BalancedCall(TryRunner(self.router, attempts, route=partial(self.route, attempts), start=start))
+        return BalancedCall(CallAttemptRunner(self.router, attempts, route=partial(self.route, attempts), start=start))
 
 
 class _BalancedMethod:
@@ -221,18 +225,18 @@ class _BalancedMethod:
 
     def __init__(
         self,
-        caller: BlockingCaller,
-        bind: MethodBinder,
+        caller: BlockingCallRouter,
+        bind: GrpcMethodFactory,
         *,
         max_tries: int | None,
-        usual_duration: UsualDuration | None = None,
+        usual_duration: DurationEstimate | None = None,
     ) -> None:
         """Store what is needed to route and make the calls of one gRPC method.
 
         `max_tries` is None for a stream of requests, which one try uses up.
         """
-        self._caller = caller
-        self._bind = bind
+        self._call_router = caller
+        self._grpc_method_factory = bind
         self._max_tries = max_tries
         self._usual_duration = usual_duration
 
@@ -280,25 +284,26 @@ class UnaryResponseMethod(_BalancedMethod):
         """Make the call with retries, and return the response and the gRPC call that succeeded."""
         attempts, request, options = self._prepare_call(self._max_tries, *arguments, **named)
         while True:
-            attempt, code = self._caller.route(attempts), None
+            attempt, code = self._call_router.route(attempts), None
             try:
-                method = self._bind(attempt.connection.channel)
+                method = self._grpc_method_factory(attempt.connection.channel)
                 result = method.with_call(request, timeout=attempts.compute_remaining_s(attempt.began_at), **options)
             except grpc.RpcError as error:
                 code = error.code()
-                if not attempts.may_try_again(code, error.details(), attempt.connection.location):
+                if not attempts.should_retry_after_failure(code, error.details(), attempt.connection.location):
                     raise
             else:
                 code = grpc.StatusCode.OK
                 return result
             finally:
-                self._caller.router.end_try(attempt, code, self._usual_duration)
+                self._call_router.router.end_attempt(attempt, code, self._usual_duration)
 
     def future(self, *arguments: Any, **named: Any) -> BalancedCall:
         """Start a call that is not retried once it has reached a server, and return its future."""
         attempts, request, options = self._prepare_call(1, *arguments, **named)
-        return self._caller.start(
-            attempts, lambda channel, timeout_s: self._bind(channel).future(request, timeout=timeout_s, **options)
+        return self._call_router.start(
+            attempts,
+            lambda channel, timeout_s: self._grpc_method_factory(channel).future(request, timeout=timeout_s, **options),
         )
 
 
@@ -317,6 +322,6 @@ class StreamResponseMethod(_BalancedMethod):
 
         def start(channel: grpc.Channel, timeout_s: float | None) -> Any:
             with bypass_interceptors() if has_one_request else nullcontext():
-                return self._bind(channel)(request, timeout=timeout_s, **options)
+                return self._grpc_method_factory(channel)(request, timeout=timeout_s, **options)
 
-        return self._caller.start(attempts, start)
+        return self._call_router.start(attempts, start)

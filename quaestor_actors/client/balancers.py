@@ -15,7 +15,7 @@ import grpc
 
 from quaestor_actors.client.connections import make_balancer_pool
 from quaestor_actors.client.errors import NoLocationError
-from quaestor_actors.client.rotation import BalancerRotation, FailoverRequest
+from quaestor_actors.client.rotation import BalancerFailover, BalancerRotation
 from quaestor_actors.client.service_location import ServiceLocation, parse_locations
 from quaestor_actors.client.service_watch import ServiceWatches
 from quaestor_actors.client.xds import XdsTarget, build_xds_target
@@ -86,7 +86,7 @@ class Balancers:
             DiscoveryTimeoutError: `timeout_s` passed.
         """
         request = DiscoverServicesRequest(scope=self._scope, service_name=service, max_count=1 + len(avoid))
-        response = self._ask_with_failover(partial(_ask_for_best, request), timeout_s)
+        response = self._ask_with_failover(partial(_request_best_locations, request), timeout_s)
         return choose_location(parse_locations(response), service=service, scope=self._scope, avoid=avoid)
 
     def discover(
@@ -128,12 +128,12 @@ class Balancers:
 
     def has_lost(self, target: XdsTarget) -> bool:
         """Return whether the balancer that serves an xDS target has had an outage since it was found."""
-        return self._rotation.count_outages(target.balancer) != target.losses
+        return self._rotation.count_outages(target.balancer) != target.balancer_outage_count
 
     def close(self) -> None:
         """Close the connections to the balancers. Pending requests fail."""
         self.watches.close()
-        for channel, _ in self._connections.close_and_remove_all():
+        for channel, _ in self._connections.close_and_pop_channels():
             channel.close()
 
     def __enter__(self) -> Self:
@@ -150,15 +150,15 @@ class Balancers:
         timeout_s: float | None,
     ) -> DiscoverServicesResponse:
         now = time.monotonic()
-        for channel, _ in self._connections.remove_unused(now):
+        for channel, _ in self._connections.remove_unused_channels(now):
             channel.close()
-        question = FailoverRequest(
+        question = BalancerFailover(
             addresses=self._addresses,
             rotation=self._rotation,
             timeout_s=self._timeout_s,
             deadline=math.inf if timeout_s is None else now + timeout_s,
         )
-        for number in self._rotation.choose_order(now):
+        for number in self._rotation.choose_balancer_order(now):
             limit_s = question.start_attempt(time.monotonic())
             connection = self._connections.acquire(self._addresses[number])
             try:
@@ -174,7 +174,7 @@ class Balancers:
         raise question.build_final_error(time.monotonic())
 
 
-def _ask_for_best(
+def _request_best_locations(
     request: DiscoverServicesRequest, stub: ServiceDiscoveryGrpcStub, limit_s: float
 ) -> DiscoverServicesResponse:
     """Ask a balancer for the best locations, and for any locations if it names none.

@@ -16,12 +16,12 @@ from operator import attrgetter
 from quaestor_actors.client.host_calls import HostCallTable
 from quaestor_actors.client.service_location import ServiceLocation
 from quaestor_actors.core.balancing.ejection import (
-    AFFINITY_MARGIN,
-    ERROR_RATE_MARGIN,
-    FAILURE,
-    SUCCESS,
+    AFFINITY_ERROR_RATE_MARGIN,
+    EJECTION_ERROR_RATE_MARGIN,
+    ONE_FAILED_CALL,
+    ONE_SUCCESSFUL_CALL,
     EjectionTracker,
-    draw_member,
+    pick_member_by_share,
 )
 from quaestor_actors.rpc.service_discovery_pb2 import CallCountsMsg, MemberMsg, PollServiceResponse
 
@@ -34,65 +34,65 @@ That keeps the cost constant, and is nearly as good as comparing all.
 AFFINITY_OVERLOAD_FACTOR = 1.25
 """The multiple of the mean load above which a full member's affinity calls go to other members."""
 
-SUSPECT_AFFINITY_SHARE = 0.5
+FAILING_MEMBER_AFFINITY_SHARE = 0.5
 """The fraction of its affinity calls that a member keeps after its last calls have failed.
 
 The other calls show whether its siblings do better.
 """
 
-LOAD_STEP = 0.25
+LOAD_ROUNDING_STEP = 0.25
 """The step to which the members' reported loads are rounded down.
 
 They are up to a second old, and must not herd calls.
 """
 
-SPEED_MARGIN = 0.2
-SPEED_NOISE_THRESHOLD = 2.5
+MIN_LOG_LATENCY_DIFFERENCE = 0.2
+LATENCY_NOISE_THRESHOLD = 2.5
 """The threshold above which a member's latency difference counts as more than noise.
 
 It is two standard deviations for exponential durations.
 
-A member's speed counts if the mean logarithm of its calls' durations differs from the usual one by `SPEED_MARGIN` plus
-this value divided by the square root of their number.
+A member's speed counts if the mean logarithm of its calls' durations differs from the usual one by
+`MIN_LOG_LATENCY_DIFFERENCE` plus this value divided by the square root of their number.
 """
 
-MAX_SPEED_SAMPLES = 100
-SPEED_HALF_LIFE_S = 15.0
+MAX_LATENCY_SAMPLES = 100
+LATENCY_SAMPLE_HALF_LIFE_S = 15.0
 """The half-life of a member's latency samples, so that a slow member is tried again.
 
-A speed is the mean of at most `MAX_SPEED_SAMPLES` calls.
+A speed is the mean of at most `MAX_LATENCY_SAMPLES` calls.
 """
 
-SPEED_PRIOR_SAMPLES = 5
+LATENCY_PRIOR_SAMPLES = 5
 """The number of latency samples at which half of a measured difference is attributed to chance."""
 
-MAX_SPEED_LOG = 3.0
+MAX_LOG_LATENCY_RATIO = 3.0
 """The limit for the logarithm of one call's duration relative to the usual duration.
 
 A call counts as at most 20 times as slow or as fast as usual.
 """
 
-RECENT_HALF_LIFE_S = 2.0
+CALL_COUNT_HALF_LIFE_S = 2.0
 FREQUENT_CALLS_THRESHOLD = 30
 """The decaying count of recent calls from which a service counts as frequently called.
 
 It corresponds to about ten calls a second.
 """
 
-ONLY_CLIENT_FRACTION = 0.95
+SOLE_CLIENT_CALL_FRACTION = 0.95
 """The fraction of a service's recent calls that this host must start to count as its only client."""
 
-MAX_REPORT_BYTES = 60_000
+MAX_CALL_REPORT_BYTES = 60_000
 """The size limit of one report of call counts to a balancer.
 
 A balancer accepts 64 KB. Counts that do not fit wait for the next report.
 """
 
-_BY_SPEED = attrgetter("likely_speed_log", "used_as")
-_BY_LAST_USE = attrgetter("used_as")
+_LATENCY_SORT_KEY = attrgetter("likely_speed_log", "used_as")
+_LAST_USE_SORT_KEY = attrgetter("used_as")
 
-_MASK = 2**64 - 1
-_MIXER = 0x9E3779B97F4A7C15
+_UINT64_MASK = 2**64 - 1
+_HASH_MULTIPLIER = 0x9E3779B97F4A7C15
 
 
 class MemberStats:
@@ -101,20 +101,20 @@ class MemberStats:
     __slots__ = (
         "capacity",
         "ended_calls",
+        "external_load",
         "failed_calls",
-        "foreign_calls",
         "hash_seed",
+        "host_table_row",
         "is_local",
+        "latency_sample_count",
         "likely_speed_log",
         "location",
-        "other_load",
+        "mean_log_latency_ratio",
+        "other_hosts_calls",
         "reported_started_calls",
-        "row",
         "running_calls",
         "share",
         "slowness",
-        "speed_calls",
-        "speed_log",
         "used_as",
         "weight",
     )
@@ -122,23 +122,23 @@ class MemberStats:
     def __init__(self, location: ServiceLocation) -> None:
         """Create the statistics for a location that has had no calls yet."""
         self.location = location
-        self.hash_seed = _hash(location.address.encode())
+        self.hash_seed = _hash_to_uint64(location.address.encode())
         self.capacity = 1
         self.weight = 1.0
         """The member's capacity relative to the mean capacity."""
         self.share: float | None = None
         """The member's share of calls as set by the balancer, or None for the full share."""
         self.is_local = False
-        self.row: int | None = None
+        self.host_table_row: int | None = None
         self.running_calls = 0
         """The number of running calls from this process."""
-        self.other_load = 0.0
+        self.external_load = 0.0
         """The part of the member's load that this host's calls do not explain, measured in calls."""
-        self.foreign_calls: int | None = None
+        self.other_hosts_calls: int | None = None
         self.reported_started_calls: int | None = None
         """The total number of calls that the member has started, according to its last report.
 
-        `foreign_calls` has its running calls from other hosts.
+        `other_hosts_calls` has its running calls from other hosts.
         """
         self.ended_calls = 0
         self.failed_calls = 0
@@ -149,27 +149,33 @@ class MemberStats:
         self.used_as = 0
         """The sequence number of the member's last call among this process's calls to the service."""
         self.slowness = 1.0
-        self.speed_log = 0.0
-        self.speed_calls = 0.0
+        self.mean_log_latency_ratio = 0.0
+        self.latency_sample_count = 0.0
         self.likely_speed_log = 0.0
         """The member's mean log latency ratio, shrunk towards 0 when there are few samples."""
 
     def record_speed(self, log_ratio: float) -> None:
         """Add a latency sample, given as the logarithm of a call's duration over its method's usual one."""
-        self.speed_calls = min(self.speed_calls + 1, MAX_SPEED_SAMPLES)
-        limited = max(-MAX_SPEED_LOG, min(log_ratio, MAX_SPEED_LOG))
-        self.speed_log += (limited - self.speed_log) / self.speed_calls
-        self.decay_speed(1.0)
+        self.latency_sample_count = min(self.latency_sample_count + 1, MAX_LATENCY_SAMPLES)
+        limited = max(-MAX_LOG_LATENCY_RATIO, min(log_ratio, MAX_LOG_LATENCY_RATIO))
+        self.mean_log_latency_ratio += (limited - self.mean_log_latency_ratio) / self.latency_sample_count
+        self.decay_latency_samples(1.0)
 
-    def decay_speed(self, factor: float) -> None:
+    def decay_latency_samples(self, factor: float) -> None:
         """Reduce the weight of past latency samples by a factor, and recompute the latency factor.
 
         The measured latency is only used if chance does not explain it.
         """
-        self.speed_calls *= factor
-        is_clear = (abs(self.speed_log) - SPEED_MARGIN) * math.sqrt(self.speed_calls) > SPEED_NOISE_THRESHOLD
-        self.slowness = math.exp(self.speed_log) if is_clear else 1.0
-        self.likely_speed_log = self.speed_log * self.speed_calls / (self.speed_calls + SPEED_PRIOR_SAMPLES)
+        self.latency_sample_count *= factor
+        is_clear = (abs(self.mean_log_latency_ratio) - MIN_LOG_LATENCY_DIFFERENCE) * math.sqrt(
+            self.latency_sample_count
+        ) > LATENCY_NOISE_THRESHOLD
+        self.slowness = math.exp(self.mean_log_latency_ratio) if is_clear else 1.0
+        self.likely_speed_log = (
+            self.mean_log_latency_ratio
+            * self.latency_sample_count
+            / (self.latency_sample_count + LATENCY_PRIOR_SAMPLES)
+        )
 
 
 class MemberPicker:
@@ -185,19 +191,19 @@ class MemberPicker:
         self.affinity_key = ""
         self.running_calls = 0
         self._service = service
-        self._host_calls = host_calls
+        self._host_call_table = host_calls
         self._random = random.Random()  # noqa: S311 - spreads load, keeps no secret
         self._members: dict[ServiceLocation, MemberStats] = {}
         """The statistics by location, for all listed members and for others that still have running calls."""
-        self._same_host_first = False
-        self._has_own_ranking = False
-        self._all_report_load = False
+        self._prefers_same_host = False
+        self._balancer_has_custom_ranking = False
+        self._do_all_members_report_load = False
         self._ejections = EjectionTracker[MemberStats]()
         self._fixed_shares: dict[MemberStats, float] = {}
         """The listed members that get a fixed share of the calls, whatever their load."""
         self._load_balanced_members: list[MemberStats] = []
         """The listed members without a fixed share, which are chosen by load."""
-        self._partitioned_for: tuple[object, object] = None, None
+        self._last_partition_inputs: tuple[object, object] = None, None
         self._started_calls = 0
         self._last_renewal: tuple[float, int] | None = None
         """The time of the last refresh of the statistics, and this process's started calls until then."""
@@ -207,7 +213,7 @@ class MemberPicker:
 
         `_recent_host_calls` counts those from this host.
         """
-        self._is_only_client = False
+        self._is_sole_client_host = False
 
     def needs_balancer(self, *, is_short: bool, may_skip: bool) -> bool:
         """Return whether the next call should ask a balancer instead of being routed locally.
@@ -216,14 +222,14 @@ class MemberPicker:
             is_short: Asking a balancer would take a noticeable part of the call's time.
             may_skip: The user lets calls skip the balancer where it gains little.
         """
-        if self.affinity_key or self._same_host_first:
+        if self.affinity_key or self._prefers_same_host:
             return False
-        if self._has_own_ranking:
+        if self._balancer_has_custom_ranking:
             return True
-        if not self._all_report_load:
+        if not self._do_all_members_report_load:
             return False
         return not (
-            may_skip and self._recent_host_calls >= FREQUENT_CALLS_THRESHOLD and (is_short or self._is_only_client)
+            may_skip and self._recent_host_calls >= FREQUENT_CALLS_THRESHOLD and (is_short or self._is_sole_client_host)
         )
 
     def list_ejected(self, now: float) -> list[ServiceLocation]:
@@ -253,13 +259,15 @@ class MemberPicker:
             shares = {each: share / largest for each, share in shares.items() if share < largest}
         if affinity is not None:
             return self._choose_by_affinity(affinity, by_load, shares)
-        if self._same_host_first:
-            near = [each for each in by_load if each.is_local and not self._is_full(each)]
+        if self._prefers_same_host:
+            near = [each for each in by_load if each.is_local and not self._is_member_at_capacity(each)]
             if near:
                 by_load, shares = near, {each: share for each, share in shares.items() if each.is_local}
-        drawn = draw_member(shares, others=len(by_load), chance=self._random.random()) if shares else None
+        drawn = pick_member_by_share(shares, others=len(by_load), chance=self._random.random()) if shares else None
         best = self._find_least_loaded(by_load)
-        return best if drawn is None or self._count_calls(drawn) > self._count_calls(best) else drawn
+        return (
+            best if drawn is None or self._estimate_load_in_calls(drawn) > self._estimate_load_in_calls(best) else drawn
+        )
 
     def start(self, location: ServiceLocation) -> MemberStats:
         """Count the start of a call at a location, listed or not. `end_call` must follow."""
@@ -269,9 +277,9 @@ class MemberPicker:
         self._started_calls += 1
         member.running_calls += 1
         member.used_as = self._started_calls
-        if member.row is not None:
-            self._host_calls.publish_counts(
-                member.row, running_calls=member.running_calls, started_calls=self._started_calls
+        if member.host_table_row is not None:
+            self._host_call_table.publish_counts(
+                member.host_table_row, running_calls=member.running_calls, started_calls=self._started_calls
             )
         return member
 
@@ -282,14 +290,14 @@ class MemberPicker:
         """
         self.running_calls -= 1
         member.running_calls -= 1
-        if member.row is not None:
-            self._host_calls.publish_counts(
-                member.row, running_calls=member.running_calls, started_calls=self._started_calls
+        if member.host_table_row is not None:
+            self._host_call_table.publish_counts(
+                member.host_table_row, running_calls=member.running_calls, started_calls=self._started_calls
             )
         if has_failed is not None:
             member.ended_calls += 1
             member.failed_calls += has_failed
-            self._ejections.record_calls(((member, FAILURE if has_failed else SUCCESS),), now=now)
+            self._ejections.record_calls(((member, ONE_FAILED_CALL if has_failed else ONE_SUCCESSFUL_CALL),), now=now)
 
     def collect_report(self) -> Iterator[CallCountsMsg]:
         """Yield each member's call counts for a report to a balancer.
@@ -307,17 +315,19 @@ class MemberPicker:
                     failed=member.failed_calls,
                     running=member.running_calls,
                 )
-                if (size := size + counts.ByteSize() + 3) > MAX_REPORT_BYTES:
+                if (size := size + counts.ByteSize() + 3) > MAX_CALL_REPORT_BYTES:
                     return
                 member.ended_calls = member.failed_calls = 0
                 yield counts
 
     def apply_balancer_answer(self, answer: PollServiceResponse, local_hosts: Container[str], now: float) -> None:
         """Apply a balancer's list of members. `local_hosts` has the names of this host."""
-        self.affinity_key, self._same_host_first = answer.affinity_key, answer.same_host_first
-        self._ejections.margin = AFFINITY_MARGIN if self.affinity_key else ERROR_RATE_MARGIN
-        self._has_own_ranking = answer.has_own_ranking
-        self._all_report_load = all(each.reports_load for each in answer.members)
+        self.affinity_key, self._prefers_same_host = answer.affinity_key, answer.same_host_first
+        self._ejections.error_rate_margin = (
+            AFFINITY_ERROR_RATE_MARGIN if self.affinity_key else EJECTION_ERROR_RATE_MARGIN
+        )
+        self._balancer_has_custom_ranking = answer.has_own_ranking
+        self._do_all_members_report_load = all(each.reports_load for each in answer.members)
         listed_members: dict[MemberStats, MemberMsg] = {}
         for message in answer.members:
             location = ServiceLocation(self._service, message.host_name, message.port)
@@ -334,9 +344,9 @@ class MemberPicker:
         for member in listed_members:
             member.weight = member.capacity / mean_capacity
         self.listed_members = self._random.sample(list(listed_members), len(listed_members))
-        self._partitioned_for = None, None
+        self._last_partition_inputs = None, None
         self.renew(now)
-        self._update_loads(listed_members)
+        self._update_external_loads(listed_members)
 
     def renew(self, now: float) -> None:
         """Decay the statistics, and renew this process's entries in the host's shared call table.
@@ -348,50 +358,55 @@ class MemberPicker:
         self._ejections.advance(now)
         by_address = {each.location.address: each for each in self.listed_members}
         running_by_address = ((address, by_address[address].running_calls) for address in sorted(by_address))
-        rows, others_started = self._host_calls.renew(running_by_address, started_calls=self._started_calls)
-        recent, speed = 0.5 ** ((now - at) / RECENT_HALF_LIFE_S), 0.5 ** ((now - at) / SPEED_HALF_LIFE_S)
+        rows, others_started = self._host_call_table.renew(running_by_address, started_calls=self._started_calls)
+        recent, speed = 0.5 ** ((now - at) / CALL_COUNT_HALF_LIFE_S), 0.5 ** ((now - at) / LATENCY_SAMPLE_HALF_LIFE_S)
         self._recent_host_calls = self._recent_host_calls * recent + self._started_calls - started + others_started
         self._recent_service_calls *= recent
         for member in self._members.values():
-            member.row = rows.get(member.location.address)
-            member.decay_speed(speed)
+            member.host_table_row = rows.get(member.location.address)
+            member.decay_latency_samples(speed)
 
-    def _update_loads(self, listed_members: Mapping[MemberStats, MemberMsg]) -> None:
+    def _update_external_loads(self, listed_members: Mapping[MemberStats, MemberMsg]) -> None:
         """Estimate each member's load from other hosts, and whether this host is the only client."""
         is_explained = True
         for member, message in listed_members.items():
             foreign = max(0, message.running - self._count_host_calls(member))
             # A call that has just ended is still in the report. It is not in two reports.
-            lasting = foreign if member.foreign_calls is None else min(foreign, member.foreign_calls)
+            lasting = foreign if member.other_hosts_calls is None else min(foreign, member.other_hosts_calls)
             has_rate = message.HasField("load_rate")
             load = message.load_rate if has_rate else lasting / member.capacity
-            member.other_load = load // LOAD_STEP * LOAD_STEP * member.capacity
+            member.external_load = load // LOAD_ROUNDING_STEP * LOAD_ROUNDING_STEP * member.capacity
             started = message.started if message.HasField("started") else None
             if started is not None and member.reported_started_calls is not None:
                 self._recent_service_calls += max(0, started - member.reported_started_calls)
-            member.foreign_calls, member.reported_started_calls = foreign, started
+            member.other_hosts_calls, member.reported_started_calls = foreign, started
             is_explained = is_explained and started is not None and not has_rate
         # One call too many is chance: of many members, some have one that has just ended twice in a row.
-        is_explained = is_explained and sum(each.other_load > 0 for each in listed_members) <= len(listed_members) // 4
-        self._is_only_client = (
-            is_explained and self._recent_host_calls >= ONLY_CLIENT_FRACTION * self._recent_service_calls
+        is_explained = (
+            is_explained and sum(each.external_load > 0 for each in listed_members) <= len(listed_members) // 4
         )
-        if self._is_only_client:
+        self._is_sole_client_host = (
+            is_explained and self._recent_host_calls >= SOLE_CLIENT_CALL_FRACTION * self._recent_service_calls
+        )
+        if self._is_sole_client_host:
             for member in listed_members:
-                member.other_load = 0.0
+                member.external_load = 0.0
 
     def _partition_members(self, now: float) -> None:
         """Split the listed members into those with a fixed share and those chosen by load, if needed."""
         ejections = self._ejections
-        if ejections.shares and now >= ejections.next_probation_at:
+        if ejections.reduced_shares and now >= ejections.next_probation_at:
             ejections.advance(now)
-        if self._partitioned_for[0] is ejections.shares and self._partitioned_for[1] is ejections.suspects:
+        if (
+            self._last_partition_inputs[0] is ejections.reduced_shares
+            and self._last_partition_inputs[1] is ejections.failing_members
+        ):
             return
-        self._partitioned_for = ejections.shares, ejections.suspects
+        self._last_partition_inputs = ejections.reduced_shares, ejections.failing_members
         self._fixed_shares = {
-            each: min(1.0 if each.share is None else each.share, ejections.shares.get(each, 1.0))
+            each: min(1.0 if each.share is None else each.share, ejections.reduced_shares.get(each, 1.0))
             for each in self.listed_members
-            if each.share is not None or each in ejections.shares or each in ejections.suspects
+            if each.share is not None or each in ejections.reduced_shares or each in ejections.failing_members
         }
         self._load_balanced_members = [each for each in self.listed_members if each not in self._fixed_shares]
 
@@ -399,27 +414,27 @@ class MemberPicker:
         self, value: bytes, by_load: Sequence[MemberStats], shares: Mapping[MemberStats, float]
     ) -> MemberStats:
         """Choose a member for an affinity value by rendezvous hashing, skipping overloaded members."""
-        key = _hash(value)
+        key = _hash_to_uint64(value)
         members, overload_threshold = [*by_load, *shares], None
-        for member in sorted(members, key=lambda each: _mix(key ^ each.hash_seed)):
+        for member in sorted(members, key=lambda each: _mix_hash_bits(key ^ each.hash_seed)):
             if (share := shares.get(member)) is not None and self._random.random() >= min(
                 share, self._get_affinity_share(member)
             ):
                 continue
-            if not self._is_full(member):
+            if not self._is_member_at_capacity(member):
                 return member
             if overload_threshold is None:
                 overload_threshold = (
                     AFFINITY_OVERLOAD_FACTOR
-                    * sum(map(self._count_calls, by_load))
+                    * sum(map(self._estimate_load_in_calls, by_load))
                     / sum(each.weight for each in by_load)
                 )
-            if self._count_calls(member) / member.weight <= overload_threshold:
+            if self._estimate_load_in_calls(member) / member.weight <= overload_threshold:
                 return member
         return self._find_least_loaded(by_load)
 
     def _get_affinity_share(self, member: MemberStats) -> float:
-        return SUSPECT_AFFINITY_SHARE if member in self._ejections.suspects else 1.0
+        return FAILING_MEMBER_AFFINITY_SHARE if member in self._ejections.failing_members else 1.0
 
     def _find_least_loaded(self, members: Sequence[MemberStats]) -> MemberStats:
         """Return the member with the lowest expected completion time for a new call.
@@ -430,28 +445,33 @@ class MemberPicker:
         if len(members) > MAX_COMPARED_MEMBERS:
             first = self._random.randrange(len(members))
             members = [members[(first + step) % len(members)] for step in range(MAX_COMPARED_MEMBERS)]
-        counts = [self._count_calls(each) for each in members]
+        counts = [self._estimate_load_in_calls(each) for each in members]
         costs = [(count / each.weight + 1) * each.slowness for each, count in zip(members, counts, strict=True)]
         least = min(costs)
         equal = [each for each, cost in zip(members, costs, strict=True) if cost == least]
-        return min(equal, key=_BY_SPEED if 2 * sum(counts) > len(members) else _BY_LAST_USE)
+        return min(equal, key=_LATENCY_SORT_KEY if 2 * sum(counts) > len(members) else _LAST_USE_SORT_KEY)
 
-    def _is_full(self, member: MemberStats) -> bool:
-        return max(self._count_host_calls(member) + (member.foreign_calls or 0), member.other_load) >= member.capacity
+    def _is_member_at_capacity(self, member: MemberStats) -> bool:
+        return (
+            max(self._count_host_calls(member) + (member.other_hosts_calls or 0), member.external_load)
+            >= member.capacity
+        )
 
-    def _count_calls(self, member: MemberStats) -> float:
-        return self._count_host_calls(member) + member.other_load
+    def _estimate_load_in_calls(self, member: MemberStats) -> float:
+        return self._count_host_calls(member) + member.external_load
 
     def _count_host_calls(self, member: MemberStats) -> int:
         return member.running_calls + (
-            0 if member.row is None else self._host_calls.count_other_processes_calls(member.row)
+            0
+            if member.host_table_row is None
+            else self._host_call_table.count_other_processes_calls(member.host_table_row)
         )
 
 
-def _hash(value: bytes) -> int:
+def _hash_to_uint64(value: bytes) -> int:
     return int.from_bytes(blake2b(value, digest_size=8).digest())
 
 
-def _mix(number: int) -> int:
-    number = number * _MIXER & _MASK
-    return (number ^ number >> 32) * _MIXER & _MASK
+def _mix_hash_bits(number: int) -> int:
+    number = number * _HASH_MULTIPLIER & _UINT64_MASK
+    return (number ^ number >> 32) * _HASH_MULTIPLIER & _UINT64_MASK

@@ -15,8 +15,8 @@ import grpc
 
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
 
-C = TypeVar("C")
-L = TypeVar("L", bound=Hashable)
+ChannelT = TypeVar("ChannelT")
+LocationT = TypeVar("LocationT", bound=Hashable)
 
 CHANNEL_OPTIONS = (
     # Balancers and locations are in the same network; the environment's proxy is for other traffic.
@@ -30,20 +30,20 @@ CHANNEL_OPTIONS = (
 
 
 @dataclass(slots=True, eq=False)
-class PooledChannel(Generic[L, C]):
+class PooledChannel(Generic[LocationT, ChannelT]):
     """A channel with its location and the number of calls that use it. Only `ChannelPool` changes it."""
 
-    location: L
-    channel: C
-    calls: int = 0
+    location: LocationT
+    channel: ChannelT
+    running_calls: int = 0
     idle_since: float = 0.0
     is_retired: bool = False
 
 
-class ChannelPool(Generic[L, C]):
+class ChannelPool(Generic[LocationT, ChannelT]):
     """Keeps channels open for further calls. Thread-safe."""
 
-    def __init__(self, connect: Callable[[L], C], *, idle_s: float) -> None:
+    def __init__(self, connect: Callable[[LocationT], ChannelT], *, idle_s: float) -> None:
         """Create an empty pool.
 
         Args:
@@ -54,13 +54,13 @@ class ChannelPool(Generic[L, C]):
         self._idle_s = idle_s
         # Reentrant: a garbage-collected call gives its connection back, perhaps on the thread that holds the lock.
         self._lock = threading.RLock()
-        self._active_channels: dict[L, PooledChannel[L, C]] = {}
-        self._retired_channels: list[PooledChannel[L, C]] = []
+        self._active_channels: dict[LocationT, PooledChannel[LocationT, ChannelT]] = {}
+        self._retired_channels: list[PooledChannel[LocationT, ChannelT]] = []
         self._next_idle_check_at = -math.inf
         """The earliest time at which a channel can have been idle for too long."""
         self.is_closed = False
 
-    def acquire(self, location: L) -> PooledChannel[L, C]:
+    def acquire(self, location: LocationT) -> PooledChannel[LocationT, ChannelT]:
         """Return a location's pooled channel for one call. The caller must release it afterwards.
 
         Raises:
@@ -73,16 +73,16 @@ class ChannelPool(Generic[L, C]):
             if connection is None:
                 connection = PooledChannel(location, self._connect(location))
                 self._active_channels[location] = connection
-            connection.calls += 1
+            connection.running_calls += 1
             return connection
 
-    def release(self, connection: PooledChannel[L, C], now: float) -> None:
+    def release(self, connection: PooledChannel[LocationT, ChannelT], now: float) -> None:
         """Release the connection of a call that has ended."""
         with self._lock:
-            connection.calls -= 1
+            connection.running_calls -= 1
             connection.idle_since = now
 
-    def retire(self, connection: PooledChannel[L, C]) -> None:
+    def retire(self, connection: PooledChannel[LocationT, ChannelT]) -> None:
         """Stop using a failed channel for new calls. Its running calls continue."""
         with self._lock:
             if connection.is_retired or self.is_closed:
@@ -91,7 +91,7 @@ class ChannelPool(Generic[L, C]):
             self._active_channels.pop(connection.location)
             self._retired_channels.append(connection)
 
-    def remove_unused(self, now: float) -> list[C]:
+    def remove_unused_channels(self, now: float) -> list[ChannelT]:
         """Remove and return the unused channels that have failed or were idle for too long.
 
         The caller closes them.
@@ -100,18 +100,22 @@ class ChannelPool(Generic[L, C]):
             return []
         with self._lock:
             idle = [
-                one for one in self._active_channels.values() if not one.calls and now - one.idle_since > self._idle_s
+                one
+                for one in self._active_channels.values()
+                if not one.running_calls and now - one.idle_since > self._idle_s
             ]
             for connection in idle:
                 self._active_channels.pop(connection.location)
-            oldest = min((one.idle_since for one in self._active_channels.values() if not one.calls), default=now)
+            oldest = min(
+                (one.idle_since for one in self._active_channels.values() if not one.running_calls), default=now
+            )
             self._next_idle_check_at = oldest + self._idle_s
-            ended = [one for one in self._retired_channels if not one.calls]
+            ended = [one for one in self._retired_channels if not one.running_calls]
             for connection in ended:
                 self._retired_channels.remove(connection)
             return [connection.channel for connection in (*idle, *ended)]
 
-    def close_and_remove_all(self) -> list[C]:
+    def close_and_pop_channels(self) -> list[ChannelT]:
         """Remove and return all channels, and close the pool."""
         with self._lock:
             self.is_closed = True

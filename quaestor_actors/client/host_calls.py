@@ -23,14 +23,14 @@ from typing import Literal
 
 SHARED_MEMORY_DIRECTORY = Path("/dev/shm")  # noqa: S108 - the owner and the mode of our directory in it are checked
 
-COLUMNS = 64
+PROCESS_COLUMN_COUNT = 64
 """The maximum number of processes in a shared call table, each with one column.
 
 Further processes see the others' calls, but do not publish their own.
 """
 
-ROWS = 256
-MAX_SHARED_MEMBERS = 192
+MEMBER_ROW_COUNT = 256
+MAX_MEMBERS_PER_TABLE = 192
 """The maximum number of members whose call counts are shared between processes.
 
 With more members, two processes rarely choose the same one.
@@ -39,26 +39,32 @@ With more members, two processes rarely choose the same one.
 MAX_CALLS_PER_CELL = 255
 """The largest call count that fits into a one-byte cell of the table."""
 
-DEAD_AFTER_MS = 6_000
+CLAIM_EXPIRY_MS = 6_000
 """The milliseconds without a renewal after which a claim on a table column or row expires."""
 
-ABANDONED_AFTER_S = 3600
+UNUSED_TABLE_EXPIRY_S = 3600
 """The seconds without use after which a table's file is removed.
 
 The next process that creates a table removes it.
 """
 
-_WORD_FORMAT: Literal["Q"] = "Q"
-_OWNERS_OFFSET, _RENEWED_OFFSET, _STARTED_OFFSET, _KEYS_OFFSET, _ROWS_RENEWED_OFFSET = (
+_UINT64_FORMAT: Literal["Q"] = "Q"
+(
+    _COLUMN_OWNER_IDS_OFFSET,
+    _COLUMN_RENEWAL_TIMES_OFFSET,
+    _STARTED_CALL_COUNTS_OFFSET,
+    _ROW_ADDRESS_HASHES_OFFSET,
+    _ROW_RENEWAL_TIMES_OFFSET,
+) = (
     0,
-    COLUMNS,
-    2 * COLUMNS,
-    3 * COLUMNS,
-    3 * COLUMNS + ROWS,
+    PROCESS_COLUMN_COUNT,
+    2 * PROCESS_COLUMN_COUNT,
+    3 * PROCESS_COLUMN_COUNT,
+    3 * PROCESS_COLUMN_COUNT + MEMBER_ROW_COUNT,
 )
 """The offsets of the arrays in the table's header, counted in 64-bit words."""
-_CELLS_BYTE_OFFSET = 8 * (3 * COLUMNS + 2 * ROWS)
-_TABLE_BYTES = _CELLS_BYTE_OFFSET + ROWS * COLUMNS
+_CALL_COUNTS_BYTE_OFFSET = 8 * (3 * PROCESS_COLUMN_COUNT + 2 * MEMBER_ROW_COUNT)
+_TABLE_BYTES = _CALL_COUNTS_BYTE_OFFSET + MEMBER_ROW_COUNT * PROCESS_COLUMN_COUNT
 
 
 class HostCallTable:
@@ -70,12 +76,12 @@ class HostCallTable:
     def __init__(self, name: str) -> None:
         """Store the table's name without opening it. Processes that use the same name share a table."""
         self._name = name
-        self._owner = secrets.randbits(63) + 1
+        self._own_process_token = secrets.randbits(63) + 1
         self._path: Path | None = None
         self._inode = 0
         self._memory: mmap.mmap | None = None
-        self._words = memoryview(b"").cast(_WORD_FORMAT)
-        self._column: int | None = None
+        self._uint64_view = memoryview(b"").cast(_UINT64_FORMAT)
+        self._own_column: int | None = None
         self._previous_start_counts: dict[int, int] = {}
         """The other processes' numbers of started calls at the last renewal."""
 
@@ -83,15 +89,17 @@ class HostCallTable:
         """Return the number of calls that other processes are running at the member in a row."""
         if (memory := self._memory) is None:
             return 0
-        start = _CELLS_BYTE_OFFSET + row * COLUMNS
-        cells = memory[start : start + COLUMNS]
-        return sum(cells) - (0 if self._column is None else cells[self._column])
+        start = _CALL_COUNTS_BYTE_OFFSET + row * PROCESS_COLUMN_COUNT
+        cells = memory[start : start + PROCESS_COLUMN_COUNT]
+        return sum(cells) - (0 if self._own_column is None else cells[self._own_column])
 
     def publish_counts(self, row: int, *, running_calls: int, started_calls: int) -> None:
         """Write this process's running calls at one member, and its total started calls, to the table."""
-        if self._memory is not None and (column := self._column) is not None:
-            self._memory[_CELLS_BYTE_OFFSET + row * COLUMNS + column] = min(running_calls, MAX_CALLS_PER_CELL)
-            self._words[_STARTED_OFFSET + column] = started_calls
+        if self._memory is not None and (column := self._own_column) is not None:
+            self._memory[_CALL_COUNTS_BYTE_OFFSET + row * PROCESS_COLUMN_COUNT + column] = min(
+                running_calls, MAX_CALLS_PER_CELL
+            )
+            self._uint64_view[_STARTED_CALL_COUNTS_OFFSET + column] = started_calls
 
     def renew(self, members: Iterable[tuple[str, int]], *, started_calls: int) -> tuple[dict[str, int], int]:
         """Renew this process's claims on its column and on the members' rows, and rewrite its counts.
@@ -107,17 +115,23 @@ class HostCallTable:
             return {}, 0
         now_ms = int(time.monotonic() * 1000)
         self._claim_column(memory, now_ms)
-        rows, cells = {}, bytearray(ROWS)
-        for address, running_calls in islice(members, MAX_SHARED_MEMBERS):
+        rows, cells = {}, bytearray(MEMBER_ROW_COUNT)
+        for address, running_calls in islice(members, MAX_MEMBERS_PER_TABLE):
             if (row := self._claim_row(address, now_ms)) is not None:
                 rows[address], cells[row] = row, min(running_calls, MAX_CALLS_PER_CELL)
-        words = self._words
-        if self._column is not None:
-            memory[_CELLS_BYTE_OFFSET + self._column :: COLUMNS] = cells
-            words[_STARTED_OFFSET + self._column] = started_calls
+        words = self._uint64_view
+        if self._own_column is not None:
+            memory[_CALL_COUNTS_BYTE_OFFSET + self._own_column :: PROCESS_COLUMN_COUNT] = cells
+            words[_STARTED_CALL_COUNTS_OFFSET + self._own_column] = started_calls
         before = self._previous_start_counts
-        owners = ((words[_OWNERS_OFFSET + column], column) for column in range(COLUMNS) if column != self._column)
-        self._previous_start_counts = {owner: words[_STARTED_OFFSET + column] for owner, column in owners if owner}
+        owners = (
+            (words[_COLUMN_OWNER_IDS_OFFSET + column], column)
+            for column in range(PROCESS_COLUMN_COUNT)
+            if column != self._own_column
+        )
+        self._previous_start_counts = {
+            owner: words[_STARTED_CALL_COUNTS_OFFSET + column] for owner, column in owners if owner
+        }
         return rows, sum(
             max(0, count - before.get(owner, count)) for owner, count in self._previous_start_counts.items()
         )
@@ -129,47 +143,66 @@ class HostCallTable:
         """
         if (memory := self._memory) is None:
             return
-        if self._column is not None and self._words[_OWNERS_OFFSET + self._column] == self._owner:
-            self._free_column(memory, self._column)
-        if self._path is not None and not any(self._words[_OWNERS_OFFSET : _OWNERS_OFFSET + COLUMNS]):
+        if (
+            self._own_column is not None
+            and self._uint64_view[_COLUMN_OWNER_IDS_OFFSET + self._own_column] == self._own_process_token
+        ):
+            self._free_column(memory, self._own_column)
+        if self._path is not None and not any(
+            self._uint64_view[_COLUMN_OWNER_IDS_OFFSET : _COLUMN_OWNER_IDS_OFFSET + PROCESS_COLUMN_COUNT]
+        ):
             with suppress(OSError):
                 self._path.unlink()
         self._unmap_table()
 
     def _claim_column(self, memory: mmap.mmap, now_ms: int) -> None:
-        words = self._words
-        if self._column is not None and words[_OWNERS_OFFSET + self._column] != self._owner:
-            self._column = None
-        for column in range(COLUMNS):
+        words = self._uint64_view
+        if (
+            self._own_column is not None
+            and words[_COLUMN_OWNER_IDS_OFFSET + self._own_column] != self._own_process_token
+        ):
+            self._own_column = None
+        for column in range(PROCESS_COLUMN_COUNT):
             if (
-                words[_OWNERS_OFFSET + column]
-                and column != self._column
-                and _is_dead(words[_RENEWED_OFFSET + column], now_ms)
+                words[_COLUMN_OWNER_IDS_OFFSET + column]
+                and column != self._own_column
+                and _is_claim_expired(words[_COLUMN_RENEWAL_TIMES_OFFSET + column], now_ms)
             ):
                 self._free_column(memory, column)
-        if self._column is None and (free := [each for each in range(COLUMNS) if not words[_OWNERS_OFFSET + each]]):
+        if self._own_column is None and (
+            free := [each for each in range(PROCESS_COLUMN_COUNT) if not words[_COLUMN_OWNER_IDS_OFFSET + each]]
+        ):
             # At random, so that processes that start together rarely take the same one.
-            self._column = secrets.choice(free)
-        if self._column is not None:
-            words[_RENEWED_OFFSET + self._column] = now_ms
-            words[_OWNERS_OFFSET + self._column] = self._owner
+            self._own_column = secrets.choice(free)
+        if self._own_column is not None:
+            words[_COLUMN_RENEWAL_TIMES_OFFSET + self._own_column] = now_ms
+            words[_COLUMN_OWNER_IDS_OFFSET + self._own_column] = self._own_process_token
 
     def _free_column(self, memory: mmap.mmap, column: int) -> None:
-        memory[_CELLS_BYTE_OFFSET + column :: COLUMNS] = bytes(ROWS)
-        self._words[_OWNERS_OFFSET + column] = 0
+        memory[_CALL_COUNTS_BYTE_OFFSET + column :: PROCESS_COLUMN_COUNT] = bytes(MEMBER_ROW_COUNT)
+        self._uint64_view[_COLUMN_OWNER_IDS_OFFSET + column] = 0
 
     def _claim_row(self, address: str, now_ms: int) -> int | None:
         """Claim and return the table row for a member's address, or return None if no row is free.
 
         It is the first row after the address's hash that has the address, or else the first free one.
         """
-        words, key = self._words, int.from_bytes(blake2b(address.encode(), digest_size=8).digest())
-        row = next((each % ROWS for each in range(key, key + ROWS) if words[_KEYS_OFFSET + each % ROWS] == key), None)
+        words, key = self._uint64_view, int.from_bytes(blake2b(address.encode(), digest_size=8).digest())
+        row = next(
+            (
+                each % MEMBER_ROW_COUNT
+                for each in range(key, key + MEMBER_ROW_COUNT)
+                if words[_ROW_ADDRESS_HASHES_OFFSET + each % MEMBER_ROW_COUNT] == key
+            ),
+            None,
+        )
         if row is None:
-            rows = (each % ROWS for each in range(key, key + ROWS))
-            row = next((each for each in rows if _is_dead(words[_ROWS_RENEWED_OFFSET + each], now_ms)), None)
+            rows = (each % MEMBER_ROW_COUNT for each in range(key, key + MEMBER_ROW_COUNT))
+            row = next(
+                (each for each in rows if _is_claim_expired(words[_ROW_RENEWAL_TIMES_OFFSET + each], now_ms)), None
+            )
         if row is not None:
-            words[_ROWS_RENEWED_OFFSET + row], words[_KEYS_OFFSET + row] = now_ms, key
+            words[_ROW_RENEWAL_TIMES_OFFSET + row], words[_ROW_ADDRESS_HASHES_OFFSET + row] = now_ms, key
         return row
 
     def _open_table(self) -> mmap.mmap | None:
@@ -183,7 +216,7 @@ class HostCallTable:
                 return self._memory
         self._unmap_table()
         with suppress(OSError):
-            self._map_table(_make_directory())
+            self._map_table(_make_table_directory())
         return self._memory
 
     def _map_table(self, directory: Path) -> None:
@@ -195,25 +228,25 @@ class HostCallTable:
             if os.fstat(descriptor).st_size < _TABLE_BYTES:
                 # A write to a page that a full file system cannot provide would kill the process.
                 os.posix_fallocate(descriptor, 0, _TABLE_BYTES)
-                _remove_abandoned(directory)
+                _remove_abandoned_tables(directory)
             self._path, self._inode = path, os.fstat(descriptor).st_ino
             self._memory = mmap.mmap(descriptor, _TABLE_BYTES)
-            self._words = memoryview(self._memory).cast(_WORD_FORMAT)
+            self._uint64_view = memoryview(self._memory).cast(_UINT64_FORMAT)
         finally:
             os.close(descriptor)
 
     def _unmap_table(self) -> None:
-        memory, self._memory, self._column = self._memory, None, None
+        memory, self._memory, self._own_column = self._memory, None, None
         if memory is not None:
-            self._words.release()
+            self._uint64_view.release()
             memory.close()
 
 
-def _is_dead(renewed_ms: int, now_ms: int) -> bool:
-    return not renewed_ms or abs(now_ms - renewed_ms) > DEAD_AFTER_MS
+def _is_claim_expired(renewed_ms: int, now_ms: int) -> bool:
+    return not renewed_ms or abs(now_ms - renewed_ms) > CLAIM_EXPIRY_MS
 
 
-def _make_directory() -> Path:
+def _make_table_directory() -> Path:
     """Create and return this user's private directory for call tables.
 
     Raises:
@@ -228,8 +261,8 @@ def _make_directory() -> Path:
     return directory
 
 
-def _remove_abandoned(directory: Path) -> None:
+def _remove_abandoned_tables(directory: Path) -> None:
     for path in directory.iterdir():
         with suppress(FileNotFoundError):
-            if path.stat().st_mtime < time.time() - ABANDONED_AFTER_S:
+            if path.stat().st_mtime < time.time() - UNUSED_TABLE_EXPIRY_S:
                 path.unlink()

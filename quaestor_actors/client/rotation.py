@@ -13,16 +13,16 @@ import grpc
 from quaestor_actors.client.errors import BalancerFailure, BalancersUnavailableError, DiscoveryTimeoutError
 from quaestor_actors.util.backoff import grow_delay
 
-TOO_SLOW = "too slow"
+BALANCER_TIMEOUT_REASON = "too slow"
 """The failure reason that is recorded for a balancer that has timed out."""
 
-FIRST_BACKOFF_S = 0.1
+FIRST_BALANCER_BACKOFF_S = 0.1
 """The backoff in seconds after a balancer's first failure.
 
 It doubles with each further failure in a row.
 """
 
-MAX_BACKOFF_S = 10.0
+MAX_BALANCER_BACKOFF_S = 10.0
 
 RECONNECT_INTERVAL_S = 1.0
 """The minimum time between two new connections to a balancer that fails.
@@ -45,7 +45,7 @@ class BalancerRotation:
         self._failed_at = [-math.inf] * count
         self._reconnected_at = [-math.inf] * count
 
-    def choose_order(self, now: float) -> tuple[int, ...]:
+    def choose_balancer_order(self, now: float) -> tuple[int, ...]:
         """Return the indexes of the balancers in the order in which a request should try them.
 
         Balancers in backoff come last, sorted by the end of their backoffs. When a backoff is over, one request tries
@@ -92,10 +92,12 @@ class BalancerRotation:
     def _start_backoff(self, number: int, now: float) -> None:
         # The exponent is limited, because two to the power of a day's failures overflows a float.
         steps = self._consecutive_failures[number] - 1
-        self._backoff_until[number] = now + grow_delay(FIRST_BACKOFF_S, max_s=MAX_BACKOFF_S, steps=steps)
+        self._backoff_until[number] = now + grow_delay(
+            FIRST_BALANCER_BACKOFF_S, max_s=MAX_BALANCER_BACKOFF_S, steps=steps
+        )
 
 
-class FailoverRequest:
+class BalancerFailover:
     """Tracks the deadline and the failures of one discovery request as it tries each balancer."""
 
     def __init__(
@@ -138,7 +140,7 @@ class FailoverRequest:
         if code is grpc.StatusCode.INVALID_ARGUMENT:
             raise error
         is_slow = code is grpc.StatusCode.DEADLINE_EXCEEDED
-        reason = TOO_SLOW if is_slow else f"{code.name}: {error.details()}"
+        reason = BALANCER_TIMEOUT_REASON if is_slow else f"{code.name}: {error.details()}"
         self._failures.append(BalancerFailure(self._addresses[number], reason))
         # The caller's timeout was shorter than the balancer's, so the balancer is not to blame.
         if is_slow and now >= self._deadline:

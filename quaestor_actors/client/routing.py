@@ -2,7 +2,7 @@
 
 The synchronous and the asyncio channel both use it.
 
-`Router.route` does no I/O. It yields what the channel has to do meanwhile: to ask a balancer, or to wait.
+`CallRouter.route` does no I/O. It yields what the channel has to do meanwhile: to ask a balancer, or to wait.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ from quaestor_actors.client.errors import (
     NoLocationError,
     NotReadyError,
 )
-from quaestor_actors.client.rotation import TOO_SLOW
+from quaestor_actors.client.rotation import BALANCER_TIMEOUT_REASON
 from quaestor_actors.client.service_location import ServiceLocation
-from quaestor_actors.client.service_watch import ServiceWatches, WatchState
-from quaestor_actors.util.server_errors import SERVER_ERRORS
+from quaestor_actors.client.service_watch import ServiceWatches, ServiceWatchState
+from quaestor_actors.util.server_errors import SERVER_ERROR_CODES
 
 REDISCOVERY_DELAY_S = 0.15
 """The seconds before discovery is repeated for a call that found no usable location.
@@ -37,22 +37,22 @@ Either there was no location, or the call had failed at all of them.
 The successor of a member may serve a moment before balancers know it.
 """
 
-AVOID_LOCATION_S = 1.0
+AVOID_FAILED_LOCATION_S = 1.0
 """The seconds for which calls avoid a location where no server answered.
 
 Meanwhile, the balancers notice the failure, too.
 """
 
-DISCOVERY_TIME_FRACTION = 0.25
+DISCOVERY_TIMEOUT_FRACTION = 0.25
 """The fraction of a call's timeout that it may spend waiting for a balancer.
 
 It applies if the channel can fall back to the last known locations.
 """
 
-SKIP_BALANCERS_S = 2.0
+BALANCER_OUTAGE_BACKOFF_S = 2.0
 """The seconds for which calls skip the balancers after none of them has answered."""
 
-LONG_CALL_FACTOR = 10
+LONG_CALL_TO_DISCOVERY_RATIO = 10
 """How many times longer than a request to a balancer a call must usually take to count as long."""
 
 BALANCER_PROBE_INTERVAL_S = 1.0
@@ -61,10 +61,10 @@ BALANCER_PROBE_INTERVAL_S = 1.0
 DURATION_WINDOW_CALLS = 200
 """The number of calls over which the usual duration of a method is averaged."""
 
-C = TypeVar("C")
+ChannelT = TypeVar("ChannelT")
 
 
-class AskBalancer(NamedTuple):
+class AskBalancerStep(NamedTuple):
     """The router's instruction to the channel to ask the balancers for a location.
 
     The channel calls `pick` of the balancers, and sends back the location or throws the error.
@@ -81,7 +81,7 @@ class WaitStep(NamedTuple):
     until: Future[None] | None = None
 
 
-class UsualDuration:
+class DurationEstimate:
     """A running estimate of how long an operation usually takes.
 
     It needs no lock, because a lost measurement is harmless.
@@ -89,24 +89,26 @@ class UsualDuration:
 
     def __init__(self) -> None:
         """Create an estimate that has no measurements yet."""
-        self._usual_s = 0.0
-        self._mean_log = 0.0
-        self._count = 0
+        self._typical_duration_s = 0.0
+        self._mean_log_duration = 0.0
+        self._sample_count = 0
 
     def record_duration(self, duration_s: float) -> float:
         """Record a measurement, and return the logarithm of its ratio to the geometric mean.
 
         The usual time is one that three of ten measurements do not reach: the others may have waited for a CPU.
         """
-        self._usual_s = self._usual_s * (1.2 if duration_s > self._usual_s else 0.65) or duration_s
+        self._typical_duration_s = (
+            self._typical_duration_s * (1.2 if duration_s > self._typical_duration_s else 0.65) or duration_s
+        )
         log = math.log(max(duration_s, 1e-9))
-        self._count = min(self._count + 1, DURATION_WINDOW_CALLS)
-        self._mean_log += (log - self._mean_log) / self._count
-        return log - self._mean_log
+        self._sample_count = min(self._sample_count + 1, DURATION_WINDOW_CALLS)
+        self._mean_log_duration += (log - self._mean_log_duration) / self._sample_count
+        return log - self._mean_log_duration
 
-    def is_long_compared_to(self, question: UsualDuration) -> bool:
+    def is_long_compared_to(self, question: DurationEstimate) -> bool:
         """Return whether this duration is much longer than that of a request to a balancer."""
-        return self._usual_s >= LONG_CALL_FACTOR * question._usual_s
+        return self._typical_duration_s >= LONG_CALL_TO_DISCOVERY_RATIO * question._typical_duration_s
 
 
 class LocationPreference:
@@ -118,7 +120,7 @@ class LocationPreference:
 
     def __init__(self, stick_s: float) -> None:
         """Store how long calls keep using one location. With 0, each call chooses anew."""
-        self._stick_s = stick_s
+        self._sticky_duration_s = stick_s
         self._sticky_location: tuple[ServiceLocation, float] | None = None
         self._failure_times: dict[ServiceLocation, float] = {}
         """The time of the last failure of each location, the oldest first."""
@@ -128,11 +130,11 @@ class LocationPreference:
         chosen = self._sticky_location
         return chosen[0] if chosen is not None and now < chosen[1] else None
 
-    def stick_to(self, location: ServiceLocation, now: float) -> None:
+    def set_sticky_location(self, location: ServiceLocation, now: float) -> None:
         """Make calls stick to this location for the configured time."""
-        self._sticky_location = (location, now + self._stick_s)
+        self._sticky_location = (location, now + self._sticky_duration_s)
 
-    def unstick(self, location: ServiceLocation) -> None:
+    def clear_sticky_location(self, location: ServiceLocation) -> None:
         """Stop calls from sticking to a location, if they do."""
         chosen = self._sticky_location
         if chosen is not None and chosen[0] == location:
@@ -140,15 +142,17 @@ class LocationPreference:
 
     def avoid_location(self, location: ServiceLocation, now: float) -> None:
         """Make calls avoid a location where no server answered, and stop sticking to it."""
-        self.unstick(location)
+        self.clear_sticky_location(location)
         others = {
-            other: at for other, at in self._failure_times.items() if other != location and now < at + AVOID_LOCATION_S
+            other: at
+            for other, at in self._failure_times.items()
+            if other != location and now < at + AVOID_FAILED_LOCATION_S
         }
         self._failure_times = {**others, location: now}
 
-    def list_avoided(self, now: float) -> dict[ServiceLocation, None]:
+    def list_avoided_locations(self, now: float) -> dict[ServiceLocation, None]:
         """Return the locations that have failed recently, the most recent one last."""
-        return {location: None for location, at in self._failure_times.items() if now < at + AVOID_LOCATION_S}
+        return {location: None for location, at in self._failure_times.items() if now < at + AVOID_FAILED_LOCATION_S}
 
 
 class RetryBudget:
@@ -161,7 +165,7 @@ class RetryBudget:
         timeout_s: float | None,
         metadata: Iterable[tuple[str, Any]] | None = None,
         wait_for_ready: bool | None = False,
-        usual_duration: UsualDuration | None = None,
+        usual_duration: DurationEstimate | None = None,
         can_repeat: bool = True,
     ) -> None:
         """Create the budget for a call whose timeout starts now.
@@ -182,7 +186,7 @@ class RetryBudget:
         self.usual_duration = usual_duration
         self.failed_locations: dict[ServiceLocation, None] = {}
         """The locations at which the call has failed, in the order of the failures."""
-        self.last_obstacle: ClientError | str = ""
+        self.last_wait_reason: ClientError | str = ""
         """The error or the reason for which the call last had to wait or retry."""
 
     def compute_remaining_s(self, now: float) -> float | None:
@@ -197,23 +201,23 @@ class RetryBudget:
         """Raise an error if the call's deadline has passed before it reached any location."""
         if now < self._deadline:
             return
-        if isinstance(self.last_obstacle, BalancersUnavailableError | DiscoveryTimeoutError):
-            raise DiscoveryTimeoutError(self.last_obstacle.failures)
-        raise NotReadyError(str(self.last_obstacle)) if self.last_obstacle else DiscoveryTimeoutError(())
+        if isinstance(self.last_wait_reason, BalancersUnavailableError | DiscoveryTimeoutError):
+            raise DiscoveryTimeoutError(self.last_wait_reason.failures)
+        raise NotReadyError(str(self.last_wait_reason)) if self.last_wait_reason else DiscoveryTimeoutError(())
 
     def may_retry_discovery(self, error: ClientError, now: float) -> bool:
         """Record that discovery found no location, and return whether to repeat it after a delay."""
-        self.last_obstacle = error
+        self.last_wait_reason = error
         if self.waits_for_ready:
             return True
         self._remaining_tries -= 1
-        return isinstance(error, NoLocationError) and self._remaining_tries > 0 and self.has_time_to_wait(now)
+        return isinstance(error, NoLocationError) and self._remaining_tries > 0 and self.has_time_for_rediscovery(now)
 
-    def has_time_to_wait(self, now: float) -> bool:
+    def has_time_for_rediscovery(self, now: float) -> bool:
         """Return whether the call's deadline leaves time to wait and repeat discovery."""
         return now + REDISCOVERY_DELAY_S < self._deadline
 
-    def may_try_again(self, code: grpc.StatusCode, details: str | None, location: ServiceLocation) -> bool:
+    def should_retry_after_failure(self, code: grpc.StatusCode, details: str | None, location: ServiceLocation) -> bool:
         """Record an attempt that failed before any response, and return whether to retry the call.
 
         Only UNAVAILABLE says that no server was there. With any other status, a server has answered.
@@ -222,7 +226,7 @@ class RetryBudget:
             return False
         self.failed_locations.pop(location, None)
         self.failed_locations[location] = None
-        self.last_obstacle = details or code.name
+        self.last_wait_reason = details or code.name
         if self.waits_for_ready and _is_connect_failure(details or "", location):
             return True
         self._remaining_tries -= 1
@@ -237,22 +241,22 @@ def _is_connect_failure(details: str, location: ServiceLocation) -> bool:
     return details.startswith("failed to connect to all addresses") and f":{location.port}:" in details
 
 
-class CallTry(NamedTuple, Generic[C]):
-    """One attempt of a call at one location. The channel must pass it to `Router.end_try`."""
+class CallAttempt(NamedTuple, Generic[ChannelT]):
+    """One attempt of a call at one location. The channel must pass it to `CallRouter.end_attempt`."""
 
-    connection: PooledChannel[ServiceLocation, C]
+    connection: PooledChannel[ServiceLocation, ChannelT]
     member: MemberStats
     began_at: float
 
 
-class Router(Generic[C]):
+class CallRouter(Generic[ChannelT]):
     """Chooses the location for each attempt of a call, and pools the connections. Thread-safe."""
 
     def __init__(
         self,
         service: str,
         watches: ServiceWatches,
-        connections: ChannelPool[ServiceLocation, C],
+        connections: ChannelPool[ServiceLocation, ChannelT],
         *,
         stick_s: float,
         may_skip_balancer: bool,
@@ -262,13 +266,15 @@ class Router(Generic[C]):
         self.watch = watches.get_or_create(service)
         self.connections = connections
         self._watches = watches
-        self._preference = LocationPreference(stick_s)
+        self._location_preference = LocationPreference(stick_s)
         self._may_skip_balancer = may_skip_balancer
-        self._discovery_duration = UsualDuration()
-        self._next_probe_at = 0.0
+        self._discovery_duration = DurationEstimate()
+        self._next_balancer_probe_at = 0.0
         self._skip_balancers_until = 0.0
 
-    def route(self, attempts: RetryBudget) -> Generator[AskBalancer | WaitStep, ServiceLocation | None, CallTry[C]]:
+    def route(
+        self, attempts: RetryBudget
+    ) -> Generator[AskBalancerStep | WaitStep, ServiceLocation | None, CallAttempt[ChannelT]]:
         """Choose the location of a call's next attempt, yielding steps for the channel to perform.
 
         Raises:
@@ -282,7 +288,7 @@ class Router(Generic[C]):
                 raise ValueError("Cannot invoke RPC on closed channel!")
             attempts.check_deadline(now)
             self.watch.keep_active(now)
-            location = None if self.watch.picker.affinity_key else self._preference.get_sticky_location(now)
+            location = None if self.watch.picker.affinity_key else self._location_preference.get_sticky_location(now)
             if location is None or location in attempts.failed_locations:
                 try:
                     location = yield from self._find_location(attempts)
@@ -293,14 +299,17 @@ class Router(Generic[C]):
                     continue
                 if location in attempts.failed_locations and not has_waited:
                     has_waited = True
-                    if attempts.waits_for_ready or attempts.has_time_to_wait(now):
+                    if attempts.waits_for_ready or attempts.has_time_for_rediscovery(now):
                         yield WaitStep(attempts.clamp_to_deadline(REDISCOVERY_DELAY_S, time.monotonic()))
                         continue
-                self._preference.stick_to(location, now)
-            return self._begin_try(location)
+                self._location_preference.set_sticky_location(location, now)
+            return self._begin_attempt(location)
 
-    def end_try(
-        self, attempt: CallTry[C], code: grpc.StatusCode | None, usual_duration: UsualDuration | None = None
+    def end_attempt(
+        self,
+        attempt: CallAttempt[ChannelT],
+        code: grpc.StatusCode | None,
+        usual_duration: DurationEstimate | None = None,
     ) -> None:
         """Record an attempt's outcome and release its connection. gRPC's threads may call it, so it closes nothing.
 
@@ -310,7 +319,7 @@ class Router(Generic[C]):
             usual_duration: As in `RetryBudget`.
         """
         now, connection = time.monotonic(), attempt.connection
-        has_failed = None if code is None or code is grpc.StatusCode.CANCELLED else code in SERVER_ERRORS
+        has_failed = None if code is None or code is grpc.StatusCode.CANCELLED else code in SERVER_ERROR_CODES
         speed_log = (
             usual_duration.record_duration(now - attempt.began_at)
             if usual_duration is not None and code is grpc.StatusCode.OK
@@ -318,34 +327,34 @@ class Router(Generic[C]):
         )
         self.watch.end_call(attempt.member, has_failed=has_failed, speed_log=speed_log, now=now)
         if code is grpc.StatusCode.UNAVAILABLE:
-            self._preference.avoid_location(connection.location, now)
+            self._location_preference.avoid_location(connection.location, now)
             self.connections.retire(connection)
         elif has_failed:
-            self._preference.unstick(connection.location)
+            self._location_preference.clear_sticky_location(connection.location)
         self.connections.release(connection, now)
 
-    def _begin_try(self, location: ServiceLocation) -> CallTry[C]:
+    def _begin_attempt(self, location: ServiceLocation) -> CallAttempt[ChannelT]:
         with self.watch.lock:
             member = self.watch.picker.start(location)
         try:
-            return CallTry(self.connections.acquire(location), member, time.monotonic())
+            return CallAttempt(self.connections.acquire(location), member, time.monotonic())
         except BaseException:
             self.watch.end_call(member, has_failed=None, speed_log=None, now=time.monotonic())
             raise
 
     def _find_location(
         self, attempts: RetryBudget
-    ) -> Generator[AskBalancer | WaitStep, ServiceLocation | None, ServiceLocation]:
+    ) -> Generator[AskBalancerStep | WaitStep, ServiceLocation | None, ServiceLocation]:
         """Return the best location for a call, from a balancer or from the last known members.
 
         A balancer is asked if it knows better, and its choice is used if it answers.
         """
         watch, choice = self.watch, self.watch.picker
-        if watch.state is WatchState.STARTING:
-            yield from self._await_members(attempts)
+        if watch.state is ServiceWatchState.STARTING:
+            yield from self._wait_for_first_member_list(attempts)
         now = time.monotonic()
-        avoided = self._preference.list_avoided(now) | attempts.failed_locations
-        is_current = watch.state is WatchState.CURRENT
+        avoided = self._location_preference.list_avoided_locations(now) | attempts.failed_locations
+        is_current = watch.state is ServiceWatchState.CURRENT
         if not choice.listed_members or (
             is_current and now >= self._skip_balancers_until and self._needs_balancer(attempts, now)
         ):
@@ -353,18 +362,18 @@ class Router(Generic[C]):
                 ejected = dict.fromkeys(choice.list_ejected(now))
             remaining_s = attempts.compute_remaining_s(now)
             timeout_s = (
-                remaining_s * DISCOVERY_TIME_FRACTION
+                remaining_s * DISCOVERY_TIMEOUT_FRACTION
                 if choice.listed_members and remaining_s is not None
                 else remaining_s
             )
             try:
-                location = yield AskBalancer(ejected | avoided, timeout_s)
+                location = yield AskBalancerStep(ejected | avoided, timeout_s)
             except (BalancersUnavailableError, DiscoveryTimeoutError):
                 if not choice.listed_members:
                     raise
-                self._skip_balancers_until = time.monotonic() + SKIP_BALANCERS_S
+                self._skip_balancers_until = time.monotonic() + BALANCER_OUTAGE_BACKOFF_S
             else:
-                assert location is not None  # noqa: S101 - the answer to an `AskBalancer`
+                assert location is not None  # noqa: S101 - the answer to an `AskBalancerStep`
                 self._discovery_duration.record_duration(time.monotonic() - now)
                 return location
         with watch.lock:
@@ -373,18 +382,20 @@ class Router(Generic[C]):
             affinity = _find_metadata_value(attempts.metadata, choice.affinity_key) if choice.affinity_key else None
             return choice.choose(affinity=affinity, avoided=avoided, now=now).location
 
-    def _await_members(self, attempts: RetryBudget) -> Generator[WaitStep, ServiceLocation | None, None]:
+    def _wait_for_first_member_list(self, attempts: RetryBudget) -> Generator[WaitStep, ServiceLocation | None, None]:
         """Wait for the first member list of a service watch that has just started."""
         watch, watches, now = self.watch, self._watches, time.monotonic()
         update = watch.next_update
         limit_s = attempts.clamp_to_deadline(watches.timeout_s * (len(watches.addresses) + 1), now)
         if watch.picker.listed_members and (remaining_s := attempts.compute_remaining_s(now)) is not None:
-            limit_s = min(limit_s, remaining_s * DISCOVERY_TIME_FRACTION)
-        if watch.state is WatchState.STARTING:
+            limit_s = min(limit_s, remaining_s * DISCOVERY_TIMEOUT_FRACTION)
+        if watch.state is ServiceWatchState.STARTING:
             yield WaitStep(limit_s, update)
         if watch.picker.listed_members:
             return
-        if watch.state is WatchState.FAILING and {each.reason for each in watch.failures} == {TOO_SLOW}:
+        if watch.state is ServiceWatchState.FAILING and {each.reason for each in watch.failures} == {
+            BALANCER_TIMEOUT_REASON
+        }:
             # Another request would take as long again.
             raise BalancersUnavailableError(watch.failures)
         if attempts.compute_remaining_s(time.monotonic()) == 0:
@@ -397,9 +408,9 @@ class Router(Generic[C]):
         is_short = attempts.usual_duration is not None and not attempts.usual_duration.is_long_compared_to(
             self._discovery_duration
         )
-        if is_short and now < self._next_probe_at:
+        if is_short and now < self._next_balancer_probe_at:
             return choice.needs_balancer(is_short=True, may_skip=may_skip)
-        self._next_probe_at = now + BALANCER_PROBE_INTERVAL_S
+        self._next_balancer_probe_at = now + BALANCER_PROBE_INTERVAL_S
         return True
 
 

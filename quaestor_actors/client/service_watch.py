@@ -26,17 +26,17 @@ from quaestor_actors.client.choice import MemberPicker, MemberStats
 from quaestor_actors.client.connections import make_balancer_pool
 from quaestor_actors.client.errors import BalancerFailure
 from quaestor_actors.client.host_calls import HostCallTable
-from quaestor_actors.client.rotation import TOO_SLOW, BalancerRotation, FailoverRequest
+from quaestor_actors.client.rotation import BALANCER_TIMEOUT_REASON, BalancerFailover, BalancerRotation
 from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest, PollServiceRequest, PollServiceResponse
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
 from quaestor_actors.util.backoff import grow_delay
 from quaestor_actors.util.tracing import bypass_interceptors
 
-MIN_HOLD_S = 1.0
-MAX_HOLD_S = 3.0
+MIN_LONG_POLL_S = 1.0
+MAX_LONG_POLL_S = 3.0
 """The maximum seconds for which a balancer keeps a long poll open if nothing changes.
 
-`MIN_HOLD_S` is the minimum.
+`MIN_LONG_POLL_S` is the minimum.
 """
 
 IDLE_TIMEOUT_S = 10.0
@@ -49,34 +49,34 @@ MAX_RETRY_DELAY_S = 0.5
 The delay starts at `FIRST_RETRY_DELAY_S` and doubles.
 """
 
-URGENT_WINDOW_S = 0.5
-URGENT_GAP_S = 0.05
+FAILURE_REPORT_WINDOW_S = 0.5
+FAILURE_REPORT_INTERVAL_S = 0.05
 """The seconds between the quick reports to a balancer that follow a failed call.
 
-They are sent for `URGENT_WINDOW_S` seconds after the failure.
+They are sent for `FAILURE_REPORT_WINDOW_S` seconds after the failure.
 
 So all clients avoid a failing member before each has found out by itself.
 """
 
-URGENT_REPORT_BURST = 10
-URGENT_REFILL_INTERVAL_S = 2.0
+MAX_FAILURE_REPORT_BURST = 10
+FAILURE_REPORT_REFILL_INTERVAL_S = 2.0
 """The seconds between quick failure reports once the initial burst of them is used up.
 
-It applies to a service that keeps failing. `URGENT_REPORT_BURST` is the size of the burst.
+It applies to a service that keeps failing. `MAX_FAILURE_REPORT_BURST` is the size of the burst.
 """
 
-POLL_FALLBACK_S = 60.0
+POLL_UNSUPPORTED_RETRY_S = 60.0
 """The seconds before `PollService` is tried again at a balancer that does not support it."""
 
-LAST_REPORT_TIMEOUT_S = 0.2
+FINAL_CALL_REPORT_TIMEOUT_S = 0.2
 """The timeout of the last report of call counts, which is sent when a watch is closed."""
 
-_NO_ANSWER_CODES = frozenset(
+_NO_ANSWER_STATUS_CODES = frozenset(
     {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED}
 )
 
 
-class WatchState(Enum):
+class ServiceWatchState(Enum):
     """The state of a service's watch, which says whether its member list is up to date."""
 
     IDLE = auto()
@@ -114,7 +114,7 @@ class ServiceWatches:
 
     def list_timeout_failures(self) -> tuple[BalancerFailure, ...]:
         """Return a timeout failure for each balancer, for a call that timed out waiting for them."""
-        return tuple(BalancerFailure(address, TOO_SLOW) for address in self.addresses)
+        return tuple(BalancerFailure(address, BALANCER_TIMEOUT_REASON) for address in self.addresses)
 
     def close(self) -> None:
         """Stop all watches and close their connections.
@@ -126,8 +126,8 @@ class ServiceWatches:
         self.closed_event.set()
         for thread in [watch.interrupt() for watch in list(self._watches.values())]:
             if thread is not None and thread is not threading.current_thread():
-                thread.join(2 * LAST_REPORT_TIMEOUT_S)
-        for channel, _ in self.connections.close_and_remove_all():
+                thread.join(2 * FINAL_CALL_REPORT_TIMEOUT_S)
+        for channel, _ in self.connections.close_and_pop_channels():
             channel.close()
 
 
@@ -141,35 +141,35 @@ class ServiceWatch:
         """Create the watch in the idle state."""
         # Reentrant: a garbage-collected call ends, perhaps on the thread that holds the lock.
         self.lock = threading.RLock()
-        self.state = WatchState.IDLE
+        self.state = ServiceWatchState.IDLE
         self.failures: tuple[BalancerFailure, ...] = ()
         """The failure of each balancer, while the watch is failing."""
-        self.next_update = _make_update_future()
+        self.next_update = _make_uncancellable_future()
         """A future that completes when a balancer next answers, or when all balancers have failed."""
         self._service = service
         self._watches = watches
-        self._host_calls = HostCallTable(repr((watches.scope, service, sorted(watches.addresses))))
-        self.picker = MemberPicker(service, self._host_calls)
+        self._host_call_table = HostCallTable(repr((watches.scope, service, sorted(watches.addresses))))
+        self.picker = MemberPicker(service, self._host_call_table)
         self._client_id = secrets.token_hex(8)
         self._listeners: tuple[Callable[[], None], ...] = ()
         self._thread: threading.Thread | None = None
         self._wake_event = threading.Event()
-        self._used_at = 0.0
+        self._last_used_at = 0.0
         self._last_balancer: int | None = None
         """The index of the balancer that answered most recently."""
-        self._version = ""
-        self._fallback_until = -math.inf
-        self._failed_at = -math.inf
-        self._urgent_allowed_at = math.inf
+        self._member_list_version = ""
+        self._skip_long_poll_until = -math.inf
+        self._last_call_failed_at = -math.inf
+        self._next_failure_report_at = math.inf
         """The earliest time at which the open poll may be cancelled to report a failed call at once."""
-        self._urgent_debt_until = -math.inf
+        self._report_budget_refilled_at = -math.inf
 
     @property
     def connectivity(self) -> grpc.ChannelConnectivity:
         """The watch's state as a gRPC connectivity, which is READY if the service has a known member."""
-        if self.state is WatchState.IDLE:
+        if self.state is ServiceWatchState.IDLE:
             return grpc.ChannelConnectivity.IDLE
-        if self.state is WatchState.STARTING:
+        if self.state is ServiceWatchState.STARTING:
             return grpc.ChannelConnectivity.CONNECTING
         return (
             grpc.ChannelConnectivity.READY if self.picker.listed_members else grpc.ChannelConnectivity.TRANSIENT_FAILURE
@@ -178,11 +178,11 @@ class ServiceWatch:
     def keep_active(self, now: float) -> None:
         """Record a use of the service, and start the watch's thread if it is idle."""
         with self.lock:
-            self._used_at = now
-            if self.state is WatchState.IDLE and not self._watches.closed_event.is_set():
+            self._last_used_at = now
+            if self.state is ServiceWatchState.IDLE and not self._watches.closed_event.is_set():
                 self._thread = threading.Thread(target=self._run, name=f"watch {self._service}", daemon=True)
                 self._thread.start()
-                self.state = WatchState.STARTING
+                self.state = ServiceWatchState.STARTING
 
     def add_listener(self, listener: Callable[[], None]) -> None:
         """Register a callback that runs on the watch's thread after each update.
@@ -203,15 +203,17 @@ class ServiceWatch:
         See `MemberPicker.end_call` and `MemberStats.record_speed`.
         """
         with self.lock:
-            self._used_at = now
+            self._last_used_at = now
             self.picker.end_call(member, has_failed=has_failed, now=now)
             if speed_log is not None:
                 member.record_speed(speed_log)
             if has_failed:
-                self._failed_at = now
-            if self._urgent_allowed_at <= now < self._failed_at + URGENT_WINDOW_S:
-                self._urgent_allowed_at = math.inf
-                self._urgent_debt_until = max(self._urgent_debt_until, now) + URGENT_REFILL_INTERVAL_S
+                self._last_call_failed_at = now
+            if self._next_failure_report_at <= now < self._last_call_failed_at + FAILURE_REPORT_WINDOW_S:
+                self._next_failure_report_at = math.inf
+                self._report_budget_refilled_at = (
+                    max(self._report_budget_refilled_at, now) + FAILURE_REPORT_REFILL_INTERVAL_S
+                )
                 self._wake_event.set()
 
     def interrupt(self) -> threading.Thread | None:
@@ -220,9 +222,9 @@ class ServiceWatch:
         return self._thread
 
     def _run(self) -> None:
-        delay_s, self._version = FIRST_RETRY_DELAY_S, ""
+        delay_s, self._member_list_version = FIRST_RETRY_DELAY_S, ""
         try:
-            while self._should_continue():
+            while self._should_keep_watching():
                 if self._poll_any_balancer():
                     delay_s = FIRST_RETRY_DELAY_S
                 else:
@@ -238,20 +240,20 @@ class ServiceWatch:
                 if self._thread is threading.current_thread():
                     self._stop()
 
-    def _should_continue(self) -> bool:
+    def _should_keep_watching(self) -> bool:
         if self._watches.closed_event.is_set():
-            self._send_last_report()
+            self._send_final_call_report()
             return False
         with self.lock:
-            if self._listeners or self.picker.running_calls or time.monotonic() < self._used_at + IDLE_TIMEOUT_S:
+            if self._listeners or self.picker.running_calls or time.monotonic() < self._last_used_at + IDLE_TIMEOUT_S:
                 return True
             self._stop()
             return False
 
     def _stop(self) -> None:
-        self._host_calls.close()
-        self.state, self._thread = WatchState.IDLE, None
-        update, self.next_update = self.next_update, _make_update_future()
+        self._host_call_table.close()
+        self.state, self._thread = ServiceWatchState.IDLE, None
+        update, self.next_update = self.next_update, _make_uncancellable_future()
         update.set_result(None)
 
     def _poll_any_balancer(self) -> bool:
@@ -260,9 +262,9 @@ class ServiceWatch:
         The balancer that answered last is tried first.
         """
         watches = self._watches
-        for channel, _ in watches.connections.remove_unused(time.monotonic()):
+        for channel, _ in watches.connections.remove_unused_channels(time.monotonic()):
             channel.close()
-        question = FailoverRequest(
+        question = BalancerFailover(
             addresses=watches.addresses, rotation=watches.rotation, timeout_s=watches.timeout_s, deadline=math.inf
         )
         last = self._last_balancer
@@ -270,23 +272,25 @@ class ServiceWatch:
             return True
         if any(
             self._ask_balancer(each, question)
-            for each in watches.rotation.choose_order(time.monotonic())
+            for each in watches.rotation.choose_balancer_order(time.monotonic())
             if each != last
         ):
             return True
         self._publish_update(None, question.build_final_error(time.monotonic()).failures)
         return False
 
-    def _ask_balancer(self, number: int, question: FailoverRequest) -> bool:
+    def _ask_balancer(self, number: int, question: BalancerFailover) -> bool:
         """Poll one balancer for the members, and return False if it has failed."""
         watches = self._watches
         timeout_s = question.start_attempt(time.monotonic())
         connection = watches.connections.acquire(watches.addresses[number])
         try:
             with bypass_interceptors():
-                self._poll(connection.channel[1], timeout_s, partial(watches.rotation.record_success, number))
+                self._poll_member_list(
+                    connection.channel[1], timeout_s, partial(watches.rotation.record_success, number)
+                )
         except grpc.RpcError as error:
-            self._last_balancer, self._version, self._fallback_until = None, "", -math.inf
+            self._last_balancer, self._member_list_version, self._skip_long_poll_until = None, "", -math.inf
             # An invalid name is the error of each call, which asks a balancer itself.
             if error.code() is not grpc.StatusCode.INVALID_ARGUMENT and question.record_failure(
                 number, error, time.monotonic()
@@ -298,38 +302,41 @@ class ServiceWatch:
         self._last_balancer = number
         return True
 
-    def _poll(self, stub: ServiceDiscoveryGrpcStub, timeout_s: float, on_answer: Callable[[], None]) -> None:
-        began, version, closed = time.monotonic(), self._version, self._watches.closed_event
+    def _poll_member_list(
+        self, stub: ServiceDiscoveryGrpcStub, timeout_s: float, on_answer: Callable[[], None]
+    ) -> None:
+        began, version, closed = time.monotonic(), self._member_list_version, self._watches.closed_event
         self._wake_event.clear()
         if closed.is_set():
             return
-        if began < self._fallback_until:
+        if began < self._skip_long_poll_until:
             self._discover_members(stub, timeout_s, on_answer)
             return
         call = stub.PollService.future(
-            self._make_request(version), timeout=timeout_s + (MAX_HOLD_S if version else 0.0)
+            self._make_poll_request(version), timeout=timeout_s + (MAX_LONG_POLL_S if version else 0.0)
         )
         call.add_done_callback(lambda _: self._wake_event.set())
         if version:
-            self._urgent_allowed_at = max(
-                began + URGENT_GAP_S, self._urgent_debt_until - URGENT_REPORT_BURST * URGENT_REFILL_INTERVAL_S
+            self._next_failure_report_at = max(
+                began + FAILURE_REPORT_INTERVAL_S,
+                self._report_budget_refilled_at - MAX_FAILURE_REPORT_BURST * FAILURE_REPORT_REFILL_INTERVAL_S,
             )
-        while not call.done() and not closed.is_set() and not (version and math.isinf(self._urgent_allowed_at)):
+        while not call.done() and not closed.is_set() and not (version and math.isinf(self._next_failure_report_at)):
             self._wake_event.wait()
             self._wake_event.clear()
-        self._urgent_allowed_at = math.inf
+        self._next_failure_report_at = math.inf
         if call.cancel():
-            self._version = ""
+            self._member_list_version = ""
             return
-        if call.code() is not grpc.StatusCode.OK and call.code() not in _NO_ANSWER_CODES:
-            self._fallback_until = began + POLL_FALLBACK_S
+        if call.code() is not grpc.StatusCode.OK and call.code() not in _NO_ANSWER_STATUS_CODES:
+            self._skip_long_poll_until = began + POLL_UNSUPPORTED_RETRY_S
             self._discover_members(stub, timeout_s, on_answer)
             return
         answer = call.result()
-        self._version = answer.version
+        self._member_list_version = answer.version
         on_answer()
         self._publish_update(answer)
-        if answer.version == version and time.monotonic() < began + MIN_HOLD_S / 2:
+        if answer.version == version and time.monotonic() < began + MIN_LONG_POLL_S / 2:
             # This balancer does not hold requests.
             closed.wait(FIRST_RETRY_DELAY_S)
 
@@ -348,9 +355,9 @@ class ServiceWatch:
             answer.members.add(host_name=location.host_name, port=location.port)
         on_answer()
         self._publish_update(answer)
-        self._watches.closed_event.wait(MIN_HOLD_S)
+        self._watches.closed_event.wait(MIN_LONG_POLL_S)
 
-    def _make_request(self, version: str) -> PollServiceRequest:
+    def _make_poll_request(self, version: str) -> PollServiceRequest:
         with self.lock:
             calls = list(self.picker.collect_report())
         return PollServiceRequest(
@@ -361,17 +368,17 @@ class ServiceWatch:
             calls=calls,
         )
 
-    def _send_last_report(self) -> None:
+    def _send_final_call_report(self) -> None:
         """Send the remaining call counts to a balancer when the watch is closed.
 
         For a short program, those may be all of its calls.
         """
-        if self._last_balancer is None or not (request := self._make_request("")).calls:
+        if self._last_balancer is None or not (request := self._make_poll_request("")).calls:
             return
         connection = self._watches.connections.acquire(self._watches.addresses[self._last_balancer])
         # Nobody is left to handle a failure, and the balancer only misses some calls.
         with suppress(grpc.RpcError), bypass_interceptors():
-            connection.channel[1].PollService(request, timeout=LAST_REPORT_TIMEOUT_S)
+            connection.channel[1].PollService(request, timeout=FINAL_CALL_REPORT_TIMEOUT_S)
 
     def _publish_update(self, answer: PollServiceResponse | None, failures: tuple[BalancerFailure, ...] = ()) -> None:
         """Apply a balancer's answer, or the failures of all balancers, and notify the waiters and listeners."""
@@ -382,14 +389,17 @@ class ServiceWatch:
                 self.picker.renew(time.monotonic())
             else:
                 self.picker.apply_balancer_answer(answer, local_hosts, time.monotonic())
-            self.state, self.failures = WatchState.FAILING if answer is None else WatchState.CURRENT, failures
-            update, self.next_update = self.next_update, _make_update_future()
+            self.state, self.failures = (
+                ServiceWatchState.FAILING if answer is None else ServiceWatchState.CURRENT,
+                failures,
+            )
+            update, self.next_update = self.next_update, _make_uncancellable_future()
         update.set_result(None)
         for listener in self._listeners:
             listener()
 
 
-def _make_update_future() -> Future[None]:
+def _make_uncancellable_future() -> Future[None]:
     """Return a future that no waiter can cancel."""
     update = Future[None]()
     update.set_running_or_notify_cancel()

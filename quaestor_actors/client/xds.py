@@ -25,7 +25,7 @@ class XdsTarget(NamedTuple):
     gRPC continues with what it knows when that balancer has ended, and looks for another one only when it needs
     something new.
     """
-    losses: int
+    balancer_outage_count: int
     """The balancer's number of outages at the time when the target was found."""
 
 

@@ -39,7 +39,7 @@ OPTIONS = (
 )
 _CONNECTION_METADATA_KEYS = frozenset({"user-agent", "te", "content-type", "accept-encoding"})
 """The metadata keys that gRPC sets itself on each connection, besides those that begin with `grpc-`."""
-_MAX_DEADLINE_S = 1e9
+_NO_DEADLINE_THRESHOLD_S = 1e9
 """The remaining time above which a call counts as having no deadline."""
 
 Metadata = tuple[tuple[str, Any], ...]
@@ -93,7 +93,7 @@ def forwarded(metadata: Metadata) -> Metadata:
 def time_left(context: Any) -> float | None:
     """Return the seconds until a call's deadline, or None if it has no deadline."""
     found: float | None = context.time_remaining()
-    return None if found is None or found > _MAX_DEADLINE_S else found
+    return None if found is None or found > _NO_DEADLINE_THRESHOLD_S else found
 
 
 class LeaderOnlyCalls(grpc.ServerInterceptor):

@@ -14,14 +14,14 @@ from quaestor_actors.cluster.control_socket import find_peers_directory
 from quaestor_actors.cluster.events import EventIterator
 from quaestor_actors.cluster.join_request import Etcd, Service, build_join_request
 from quaestor_actors.cluster.log import get_logger
-from quaestor_actors.cluster.member import ANSWER_GRACE_S, ANSWER_TIMEOUT_S, BaseCluster
+from quaestor_actors.cluster.member import ANSWER_GRACE_PERIOD_S, ANSWER_TIMEOUT_S, BaseCluster
 from quaestor_actors.cluster.membership import GroupMembership
 from quaestor_actors.cluster.peer import Event, LeaderChanged
 from quaestor_actors.cluster.term import Term, validate_value_key
 from quaestor_actors.cluster.terms import describe_work_failure
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.inbox import Handler, HandlerPool
+    from quaestor_actors.cluster.inbox import Handler, MessageHandlerPool
     from quaestor_actors.cluster.state import State
 
 # Messages and states are imported where they are used, so that other members start sooner.
@@ -103,10 +103,10 @@ class Cluster(BaseCluster):
             lease_s=lease_s,
         )
         super().__init__(group, GroupMembership(join_request, directory=find_peers_directory(os.environ)))
-        self._workers: HandlerPool | None = None
+        self._handler_pool: MessageHandlerPool | None = None
         try:
             self._membership.wait_until(lambda: self._membership.has_joined, timeout_s)
-            self._membership.check_joined(timeout_s)
+            self._membership.raise_if_not_joined(timeout_s)
         except BaseException:
             self._membership.start_leaving(0.0)
             raise
@@ -140,15 +140,15 @@ class Cluster(BaseCluster):
         membership = self._membership
         while not membership.is_leaving:
             membership.wait_until(lambda: membership.is_leaving or membership.current_term is not None, None)
-            if (begun := membership.begin_work(threading.get_ident(), exits=exits)) is None:
+            if (begun := membership.begin_leader_work(threading.get_ident(), exits=exits)) is None:
                 continue
             term = Term(membership, begun[0])
             try:
                 work(term)
             except BaseException as error:
-                membership.end_work(*begun, describe_work_failure(error))
+                membership.end_leader_work(*begun, describe_work_failure(error))
                 raise
-            membership.end_work(*begun)
+            membership.end_leader_work(*begun)
             term.wait()
 
     @property
@@ -173,11 +173,11 @@ class Cluster(BaseCluster):
 
         Messages may overtake each other, because several are handled at once. For an order, wait for each answer.
         """
-        from quaestor_actors.cluster.inbox import HandlerPool  # noqa: PLC0415
+        from quaestor_actors.cluster.inbox import MessageHandlerPool  # noqa: PLC0415
 
-        if self._workers is None:
-            self._workers = HandlerPool(self._membership, function)
-        self._workers.handler = function
+        if self._handler_pool is None:
+            self._handler_pool = MessageHandlerPool(self._membership, function)
+        self._handler_pool.handler = function
         return function
 
     def ask(self, to: str, message: Any, *, timeout_s: float = ANSWER_TIMEOUT_S) -> Any:
@@ -204,9 +204,9 @@ class Cluster(BaseCluster):
     def _ask_and_wait(self, to: str | None, message: Any, timeout_s: float) -> Any:
         from quaestor_actors.cluster.message_content import decode_content  # noqa: PLC0415
 
-        question = self._build_question(to, message, timeout_s)
-        with nullcontext() if self._workers is None else self._workers.release_slot_while_waiting():
-            return decode_content(self._membership.ask("ask", question, timeout_s + ANSWER_GRACE_S)["answered"])
+        question = self._build_ask_fields(to, message, timeout_s)
+        with nullcontext() if self._handler_pool is None else self._handler_pool.release_slot_while_waiting():
+            return decode_content(self._membership.ask("ask", question, timeout_s + ANSWER_GRACE_PERIOD_S)["answered"])
 
     def state(self, name: str, *, unsafe: bool = False) -> State:
         """Return a dictionary that all members share, once this process has received all of it.
@@ -219,9 +219,9 @@ class Cluster(BaseCluster):
             StoreUnavailableError: etcd does not answer.
             ClusterError: etcd refuses, or may lose data.
         """
-        from quaestor_actors.cluster.state import open_state  # noqa: PLC0415
+        from quaestor_actors.cluster.state import open_shared_state  # noqa: PLC0415
 
-        return open_state(self._membership, name, unsafe=unsafe)
+        return open_shared_state(self._membership, name, unsafe=unsafe)
 
     def hand_over(self, to: str | None = None) -> None:
         """Ask the current leader to step down, and wait until another member leads.
@@ -246,7 +246,7 @@ class Cluster(BaseCluster):
         end = time.monotonic() + timeout_s
         self._membership.leave(timeout_s, threading.get_ident())
         hook_thread = self._hook_thread
-        if hook_thread is not None and hook_thread is not threading.current_thread() and self._membership.is_over:
+        if hook_thread is not None and hook_thread is not threading.current_thread() and self._membership.has_ended:
             hook_thread.join(max(0.0, end - time.monotonic()))
 
     def __enter__(self) -> Self:

@@ -13,17 +13,17 @@ import struct
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, cast
 
-from quaestor_actors.util.peers_directory import DIRECTORY_VARIABLE, SOCKET_NAME, find_peers_directory
+from quaestor_actors.util.peers_directory import CONTROL_SOCKET_NAME, PEERS_DIRECTORY_VARIABLE, find_peers_directory
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.protocol import DaemonMessage, ServiceMessage
+    from quaestor_actors.cluster.protocol import MessageFromDaemon, MessageToDaemon
 
 __all__ = [
-    "DIRECTORY_VARIABLE",
+    "CONTROL_SOCKET_NAME",
     "MAX_LINE_BYTES",
-    "SERVICE_VARIABLES",
-    "SOCKET_NAME",
-    "DaemonConnection",
+    "PEERS_DIRECTORY_VARIABLE",
+    "SUPERVISOR_ENV_VARIABLES",
+    "PeersDaemonConnection",
     "ask_daemon",
     "connect",
     "encode_line",
@@ -35,7 +35,7 @@ __all__ = [
 MAX_LINE_BYTES = 4_000_000
 """The maximum size of one message line on the control socket, in either direction."""
 
-SERVICE_VARIABLES = frozenset({"QUAESTOR_MEMBER", "NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"})
+SUPERVISOR_ENV_VARIABLES = frozenset({"QUAESTOR_MEMBER", "NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"})
 """The environment variables that are removed when a service starts the peers daemon.
 
 They would make a cluster or systemd treat the daemon as a part of that service.
@@ -46,7 +46,7 @@ SEND_TIMEOUT_S = 2.0
 
 _MAX_SOCKET_PATH_BYTES = 107
 """The maximum length of a Unix socket's path in bytes, according to unix(7)."""
-_CREDENTIALS = struct.Struct("3i")
+_PEER_CREDENTIALS_STRUCT = struct.Struct("3i")
 
 
 def encode_line(message: Mapping[str, object]) -> bytes:
@@ -54,7 +54,7 @@ def encode_line(message: Mapping[str, object]) -> bytes:
     return json.dumps(message, separators=(",", ":")).encode() + b"\n"
 
 
-class DaemonConnection:
+class PeersDaemonConnection:
     """A connection between a process and the peers daemon."""
 
     def __init__(self, connected_socket: socket.socket, pid: int) -> None:
@@ -71,7 +71,7 @@ class DaemonConnection:
         """Return the descriptor, for select and poll."""
         return self._socket.fileno()
 
-    def send(self, message: ServiceMessage) -> None:
+    def send(self, message: MessageToDaemon) -> None:
         """Encode a message and send it to the daemon with `send_line`."""
         self.send_line(encode_line(message))
 
@@ -95,7 +95,7 @@ class DaemonConnection:
         self._receive_buffer += part
         return bool(part)
 
-    def iter_messages(self) -> Iterator[DaemonMessage]:
+    def iter_messages(self) -> Iterator[MessageFromDaemon]:
         """Yield the complete messages that are in the receive buffer.
 
         Raises:
@@ -107,9 +107,9 @@ class DaemonConnection:
             message = json.loads(line)
             if not isinstance(message, dict):
                 raise ValueError("the peers daemon has sent no object")  # noqa: TRY004 - like a line that is no JSON
-            yield cast("DaemonMessage", message)
+            yield cast("MessageFromDaemon", message)
 
-    def receive(self, timeout_s: float) -> DaemonMessage | None:
+    def receive(self, timeout_s: float) -> MessageFromDaemon | None:
         """Wait for the next message and return it, or None if the daemon has closed the connection.
 
         Raises:
@@ -132,7 +132,7 @@ class DaemonConnection:
         self._socket.close()
 
 
-def connect(directory: str) -> DaemonConnection:
+def connect(directory: str) -> PeersDaemonConnection:
     """Connect to the daemon in a directory.
 
     Raises:
@@ -144,7 +144,7 @@ def connect(directory: str) -> DaemonConnection:
     connected_socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
     connected_socket.settimeout(SEND_TIMEOUT_S)
     try:
-        with open_short_address(directory, SOCKET_NAME) as address:
+        with open_short_address(directory, CONTROL_SOCKET_NAME) as address:
             connected_socket.connect(address)
     except BaseException:
         connected_socket.close()
@@ -153,10 +153,10 @@ def connect(directory: str) -> DaemonConnection:
     if uid not in {0, os.geteuid()}:
         connected_socket.close()
         raise PermissionError(f"the peers daemon in {directory} belongs to uid {uid}")
-    return DaemonConnection(connected_socket, pid)
+    return PeersDaemonConnection(connected_socket, pid)
 
 
-def ask_daemon(directory: str, question: ServiceMessage, *, timeout_s: float = 5.0) -> DaemonMessage | None:
+def ask_daemon(directory: str, question: MessageToDaemon, *, timeout_s: float = 5.0) -> MessageFromDaemon | None:
     """Send one request to the peers daemon in a directory, and return its answer or None if none runs.
 
     Raises:
@@ -181,8 +181,8 @@ def read_peer_credentials(connected_socket: socket.socket) -> tuple[int, int, in
 
     They are the values from when that process connected or began to listen.
     """
-    found = connected_socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-    pid, uid, gid = _CREDENTIALS.unpack(found)
+    found = connected_socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS_STRUCT.size)
+    pid, uid, gid = _PEER_CREDENTIALS_STRUCT.unpack(found)
     return pid, uid, gid
 
 

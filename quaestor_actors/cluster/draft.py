@@ -9,7 +9,7 @@ from quaestor_actors.cluster.message_content import encode_json
 from quaestor_actors.cluster.state_values import decode_value, encode_values
 
 _MISSING = object()
-_ALL_KEYS_ERROR = "a function of `transact` can use only keys that it names: ask the state itself for all keys"
+_ITERATION_ERROR_MESSAGE = "a function of `transact` can use only keys that it names: ask the state itself for all keys"
 
 
 class Draft(MutableMapping[str, Any]):
@@ -51,11 +51,11 @@ class Draft(MutableMapping[str, Any]):
 
     def __iter__(self) -> Iterator[str]:
         """Raise TypeError, because other keys may appear before the changes are written."""
-        raise TypeError(_ALL_KEYS_ERROR)
+        raise TypeError(_ITERATION_ERROR_MESSAGE)
 
     def __len__(self) -> int:
         """Raise TypeError, because a transaction cannot count all keys."""
-        raise TypeError(_ALL_KEYS_ERROR)
+        raise TypeError(_ITERATION_ERROR_MESSAGE)
 
     @classmethod
     def from_function(cls, function: Callable[[Draft], Any], entries: Mapping[str, tuple[str, int]]) -> Draft:
@@ -83,10 +83,10 @@ class Draft(MutableMapping[str, Any]):
         live_values = {key: value for key, value in self._values.items() if value is not _MISSING}
         deletions = {key: None for key in self._values if key in self._entries and key not in live_values}
         return {
-            key: text for key, text in encode_values(live_values).items() if self._needs_write(key, text)
+            key: text for key, text in encode_values(live_values).items() if self._needs_key_write(key, text)
         } | deletions
 
-    def _needs_write(self, key: str, text: str | None) -> bool:
+    def _needs_key_write(self, key: str, text: str | None) -> bool:
         if key in self._assigned_keys:
             return True
         # Another program may have written the same value with other spaces.

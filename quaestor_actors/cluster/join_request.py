@@ -8,12 +8,12 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.protocol import JoinEtcdFields, JoinFields, JoinHostsFields, ServedFields
+    from quaestor_actors.cluster.protocol import JoinEtcdFields, JoinFields, JoinHostsFields, ServiceEntryFields
     from quaestor_actors.util.json_types import JsonObject
 
 ETCD_VARIABLE = "QUAESTOR_ETCD"
 """The environment variable with etcd's comma-separated endpoints, for services that name no etcd."""
-_MEMBER_VARIABLE = "QUAESTOR_MEMBER"
+_ENVIRONMENT_TAG_VARIABLE = "QUAESTOR_MEMBER"
 
 MAX_METADATA_BYTES = 65_536
 """The maximum size of a member's metadata that the peers daemon accepts.
@@ -77,7 +77,7 @@ def build_join_request(  # noqa: PLR0913 - the arguments of `Cluster`
         "etcd": _encode_etcd(etcd or (None if hosts else os.environ.get(ETCD_VARIABLE))),
         "hosts": None if hosts is None else _encode_hosts(hosts, this_host),
         "cookie_file": None if cookie_file is None else os.path.abspath(cookie_file),
-        "member": os.environ.get(_MEMBER_VARIABLE),
+        "member": os.environ.get(_ENVIRONMENT_TAG_VARIABLE),
     }
     for name, kind in (("group", str), ("identifier", str | None), ("host", str | None), ("lease_s", int | float)):
         if not isinstance(value := join_request.get(name), kind):
@@ -107,7 +107,7 @@ def to_json_object(name: str, value: Mapping[str, object]) -> JsonObject:
     return found
 
 
-def _encode_service(name: str, address: Service) -> ServedFields | JsonObject:
+def _encode_service(name: str, address: Service) -> ServiceEntryFields | JsonObject:
     """Return the entry for one service and its address in the `serves` list of a `join` message."""
     if isinstance(address, int):
         return {"service": name, "port": address}

@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from quaestor_actors.cluster.member import BaseCluster
 from quaestor_actors.cluster.peer import Peer
 
-_PARAMETER = re.compile(r"[{<]|^:")
+_PATH_PARAMETER_PATTERN = re.compile(r"[{<]|^:")
 """The pattern of a path parameter: `{id}` of FastAPI, `<int:id>` of Flask and Django, and `:id`."""
-_CATCH_ALL_PARAMETER = re.compile(r"<path:|:path[}>]|\*")
+_CATCH_ALL_PARAMETER_PATTERN = re.compile(r"<path:|:path[}>]|\*")
 """The pattern of a path parameter that may contain slashes."""
 
 
@@ -23,22 +23,22 @@ class PathPrefixes:
         A single string counts as one path.
         """
         given = (paths,) if isinstance(paths, str) else paths
-        self._patterns = tuple(_compile_prefix(f"/{path.strip('/')}".rstrip("/")) for path in given)
+        self._patterns = tuple(_compile_path_prefix_pattern(f"/{path.strip('/')}".rstrip("/")) for path in given)
 
     def __contains__(self, path: str) -> bool:
         return any(pattern.match(path) for pattern in self._patterns)
 
 
-def _compile_prefix(root: str) -> re.Pattern[str]:
+def _compile_path_prefix_pattern(root: str) -> re.Pattern[str]:
     """Return a regular expression that matches a path and all paths below it.
 
     A segment with a parameter matches any segment.
     """
     pattern = ""
     for segment in root.split("/")[1:]:
-        if _CATCH_ALL_PARAMETER.search(segment):
+        if _CATCH_ALL_PARAMETER_PATTERN.search(segment):
             return re.compile(f"{pattern}/")
-        pattern += "/[^/]*" if _PARAMETER.search(segment) else re.escape(f"/{segment}")
+        pattern += "/[^/]*" if _PATH_PARAMETER_PATTERN.search(segment) else re.escape(f"/{segment}")
     return re.compile(rf"{pattern}(?:/|\Z)" if pattern else "")
 
 

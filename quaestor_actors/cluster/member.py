@@ -16,10 +16,10 @@ from quaestor_actors.cluster.view import with_leader_flag
 from quaestor_actors.util.tracing import build_trace_headers
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.protocol import AskFields, ChangeFields, TellFields
+    from quaestor_actors.cluster.protocol import AskMemberFields, MemberUpdateFields, OneWayMessageFields
 
 ANSWER_TIMEOUT_S = 10.0
-ANSWER_GRACE_S = 1.0
+ANSWER_GRACE_PERIOD_S = 1.0
 """The extra seconds to wait after a request's timeout, so that the daemon can report why it failed."""
 
 
@@ -43,9 +43,9 @@ class BaseCluster:
         """Store the group's name and this process's membership in it."""
         self.group = group
         self._membership = membership
-        self._key_prefix = os.urandom(6).hex()
+        self._request_key_prefix = os.urandom(6).hex()
         """The random prefix of the keys that identify this member's requests."""
-        self._question_numbers = count(1)
+        self._request_counter = count(1)
 
     @property
     def identifier(self) -> str:
@@ -85,7 +85,7 @@ class BaseCluster:
         Raises:
             ClusterError: this process is no member.
         """
-        fields: ChangeFields = {}
+        fields: MemberUpdateFields = {}
         if metadata is not None:
             fields["metadata"] = to_json_object("metadata", metadata)
         if standby is not None:
@@ -103,27 +103,27 @@ class BaseCluster:
             MessageError: there is no such member.
             ClusterError: this process is no member.
         """
-        self._membership.check_is_member()
+        self._membership.raise_if_not_member()
         if to not in self._membership.view.peers:
             raise MessageError(f"{self.group} has no member {to}")
         self._post_message(to, message)
 
     def tell_all(self, message: Any) -> None:
         """Send all other members a message, like `tell`."""
-        self._membership.check_is_member()
+        self._membership.raise_if_not_member()
         self._post_message(None, message)
 
     def _post_message(self, to: str | None, message: object) -> None:
-        if missing_feature := self._membership.outbox.explain_missing_ability("messages"):
+        if missing_feature := self._membership.outbox.explain_missing_feature("messages"):
             raise MessageError(missing_feature)
-        if self._membership.outbox.is_behind:
+        if self._membership.outbox.is_send_queue_full:
             raise MessageError("too many messages wait for the peers daemon: send fewer, or use `ask`, which waits")
-        self._membership.post({"tell": _build_tell_fields(to, message)})
+        self._membership.post_to_daemon({"tell": _build_tell_fields(to, message)})
 
-    def _build_question(self, to: str | None, message: object, timeout_s: float) -> AskFields:
+    def _build_ask_fields(self, to: str | None, message: object, timeout_s: float) -> AskMemberFields:
         """Return the fields of an `ask` message to a member, or to the leader if `to` is None."""
         return {
-            "key": f"{self._key_prefix}-{next(self._question_numbers)}",
+            "key": f"{self._request_key_prefix}-{next(self._request_counter)}",
             "timeout_s": timeout_s,
             "until": read_boot_clock() + timeout_s,
             **_build_tell_fields(to, message),
@@ -135,17 +135,17 @@ class BaseCluster:
             members=len(self._membership.view.peers),
             leads=self.is_leader(),
             terms=self._membership.term_count,
-            leader_changes=self._membership.leader_changes,
+            leader_changes=self._membership.leader_change_count,
             is_etcd_lost=bool(self.trouble),
         )
 
 
-def _build_tell_fields(to: str | None, message: object) -> TellFields:
+def _build_tell_fields(to: str | None, message: object) -> OneWayMessageFields:
     """Return the receiver, the content and the trace headers of a message."""
     from quaestor_actors.cluster.message_content import encode_content  # noqa: PLC0415 - only few members send messages
 
     trace = build_trace_headers()
-    fields: TellFields = {"to": to, **encode_content(message)}  # type: ignore[typeddict-item]  # mypy wants `trace` here
+    fields: OneWayMessageFields = {"to": to, **encode_content(message)}  # type: ignore[typeddict-item]  # mypy wants `trace` here
     if trace:
         fields["trace"] = trace
     return fields

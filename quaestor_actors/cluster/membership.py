@@ -20,7 +20,7 @@ from contextlib import contextmanager
 from math import ceil, inf
 from typing import TYPE_CHECKING, cast
 
-from quaestor_actors.cluster.control_socket import DaemonConnection, connect, encode_line
+from quaestor_actors.cluster.control_socket import PeersDaemonConnection, connect, encode_line
 from quaestor_actors.cluster.errors import (
     ClusterError,
     IdentifierTakenError,
@@ -34,23 +34,23 @@ from quaestor_actors.cluster.terms import LeaderWork, TermState, TermTracker, re
 from quaestor_actors.cluster.view import EMPTY_VIEW, build_view, diff_views, parse_peer
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.daemon_starter import DaemonStarter
+    from quaestor_actors.cluster.daemon_starter import PeersDaemonStarter
     from quaestor_actors.cluster.protocol import (
-        ChangeFields,
-        DaemonMessage,
-        GroupFields,
+        GroupUpdateFields,
+        IncomingMessageFields,
         JoinedFields,
         JoinFields,
-        MessageFields,
+        MemberUpdateFields,
+        MessageFromDaemon,
+        MessageToDaemon,
         RequestFields,
         RequestName,
-        ServiceMessage,
-        StopFields,
+        StopLeadingFields,
     )
 
-START_TIMEOUT_S = 20.0
-FIRST_POLL_INTERVAL_S = 0.01
-MAX_POLL_INTERVAL_S = 0.1
+DAEMON_START_TIMEOUT_S = 20.0
+FIRST_CONNECT_RETRY_DELAY_S = 0.01
+MAX_CONNECT_RETRY_DELAY_S = 0.1
 """The longest delay in seconds between two attempts to connect to the peers daemon.
 
 Hundreds of members may wait for it on one CPU.
@@ -62,13 +62,13 @@ An attempt has failed after a refusal, or after a connection on which the member
 """
 LEAVE_ANSWER_TIMEOUT_S = 2.0
 """The seconds that a leaving member waits for the daemon's confirmation."""
-MAX_WAIT_SLICE_S = 1.0
+MAX_SINGLE_WAIT_S = 1.0
 """The maximum seconds of one blocking wait, so that signals are handled in time.
 
 Python may miss a signal that comes just before a wait, and handle it only afterwards.
 """
 
-ANSWER_MESSAGES = frozenset({"answered", "handed", "message", "value", "written"})
+SELF_WAKING_MESSAGE_NAMES = frozenset({"answered", "handed", "message", "value", "written"})
 """The names of the daemon's messages that wake only their own thread or task, not all waiters.
 
 They change nothing for which `wait_until` waits.
@@ -77,9 +77,9 @@ They change nothing for which `wait_until` waits.
 Listener = Callable[[Event | None], object]
 """A callback that gets each group event, and None when the membership ends. It must not block."""
 
-MAX_EARLY_MESSAGES = 1000
+MAX_MESSAGES_BEFORE_HANDLER = 1000
 """The maximum number of messages that are kept until the program sets a handler."""
-MAX_SEND_SLICE_S = 0.05
+MAX_SEND_BURST_S = 0.05
 """The maximum seconds that the connection thread sends before it reads its input again."""
 
 
@@ -101,18 +101,18 @@ class GroupMembership:
         self.view = EMPTY_VIEW
         self.identifier = ""
         self.etcd = ""
-        self.leader_changes = 0
+        self.leader_change_count = 0
         self._peers: dict[str, Peer] = {}
-        self._leader = ""
+        self._leader_identifier = ""
         """The identifier of the leader as reported by the daemon, or "" if no member leads."""
         self._view_valid_until = 0.0
         """The time until which the view of the group is known to be valid."""
-        self._awaits_term = False
+        self._is_awaiting_term_message = False
         """Whether a message from the daemon about this process's term is expected next.
 
         Until it arrives, the view stays as it was.
         """
-        self._delayed_messages: list[tuple[str, DaemonMessage]] = []
+        self._delayed_term_messages: list[tuple[str, MessageFromDaemon]] = []
         """The messages about a new term that are held back until the shared states have been reloaded.
 
         The local copies of those states may predate a restore.
@@ -122,32 +122,32 @@ class GroupMembership:
         self._leave_reasons: dict[str, str] = {}
         self._leader_change_reason = ""
         self._daemon_error = self._etcd_error = ""
-        self._failure: ClusterError | None = None
+        self._join_error: ClusterError | None = None
         self._has_joined = False
         self._is_connected = False
         """Whether the member has joined over the current connection."""
-        self._is_leaving = self._is_over = False
+        self._is_leaving = self._has_ended = False
         self._heartbeats_end_at = inf
         """The time at which the heartbeats stop, which ends the current term."""
         self._leave_deadline = inf
         self._last_received_at = self._next_heartbeat_at = self._next_poll_at = 0.0
         self.outbox = MemberOutbox()
-        self._unsent_changes: ChangeFields = {}
+        self._unsent_member_changes: MemberUpdateFields = {}
         """The changes to this member's metadata or standby flag that the daemon has not been sent yet."""
         # Both change without the lock: a finalizer must not wait for it, because this thread may have ended with it.
         self._listeners: dict[int, Listener] = {}
-        self._wakers: dict[int, Callable[[], None]] = {}
-        self._connection: DaemonConnection | None = None
+        self._wakeup_callbacks: dict[int, Callable[[], None]] = {}
+        self._connection: PeersDaemonConnection | None = None
         self._wakeup_fd = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
         """The eventfd that wakes the connection thread, or -1 after that thread has ended."""
         self.lock = threading.RLock()
         """The lock under which all state of the membership changes."""
         self._change_condition = threading.Condition(self.lock)
-        self._early_messages: deque[MessageFields] = deque(maxlen=MAX_EARLY_MESSAGES)
+        self._messages_before_handler: deque[IncomingMessageFields] = deque(maxlen=MAX_MESSAGES_BEFORE_HANDLER)
         """The messages that arrived before the program set a message handler."""
-        self._message_handler: Callable[[MessageFields], object] = self._early_messages.append
-        self._terms = TermTracker(
-            join_request["group"], margin_s=max(0.5, self._lease_s / 10), confirm=self._confirm_stop
+        self._message_handler: Callable[[IncomingMessageFields], object] = self._messages_before_handler.append
+        self._term_tracker = TermTracker(
+            join_request["group"], margin_s=max(0.5, self._lease_s / 10), confirm=self._confirm_term_stopped
         )
         _memberships.add(self)
         threading.Thread(target=self._run, name=f"member of {join_request['group']}", daemon=True).start()
@@ -157,8 +157,8 @@ class GroupMembership:
     @property
     def current_term(self) -> TermState | None:
         """This process's current term as leader, or None if it does not lead."""
-        term = self._terms.current_term
-        return None if term is None or self.is_over else term
+        term = self._term_tracker.current_term
+        return None if term is None or self.has_ended else term
 
     def get_leader(self) -> Peer | None:
         """Return the leader, or None if no member leads or this host has lost its connection to etcd."""
@@ -170,7 +170,7 @@ class GroupMembership:
     @property
     def term_count(self) -> int:
         """The number of times that this process has become leader."""
-        return self._terms.count
+        return self._term_tracker.term_count
 
     @property
     def last_error(self) -> str:
@@ -183,9 +183,9 @@ class GroupMembership:
         return self._has_joined
 
     @property
-    def is_over(self) -> bool:
+    def has_ended(self) -> bool:
         """Whether the member has left the group, or this process is a forked child of the member."""
-        return self._is_over or self.is_forked
+        return self._has_ended or self.is_forked
 
     @property
     def is_forked(self) -> bool:
@@ -197,7 +197,7 @@ class GroupMembership:
         """Whether the member is about to leave, or has left."""
         return self._is_leaving and not self.is_forked
 
-    def check_joined(self, timeout_s: float) -> None:
+    def raise_if_not_joined(self, timeout_s: float) -> None:
         """Raise an error if the member has not joined after waiting for `timeout_s`.
 
         Raises:
@@ -218,9 +218,9 @@ class GroupMembership:
         with self._change_condition:
             if condition():
                 return True
-            if self._failure is not None:
-                raise self._failure
-            self.check_is_member()
+            if self._join_error is not None:
+                raise self._join_error
+            self.raise_if_not_member()
             return False
 
     @property
@@ -228,9 +228,9 @@ class GroupMembership:
         """The reason why this process is no longer a member, or "" if it is a member or is joining."""
         if self.is_forked:
             return "this process was forked from a member, and is none itself: make a Cluster of its own in it"
-        return "this process has left the group" if self._is_over else ""
+        return "this process has left the group" if self._has_ended else ""
 
-    def check_is_member(self) -> None:
+    def raise_if_not_member(self) -> None:
         """Raise an error if this process is no longer a member.
 
         Raises:
@@ -253,28 +253,28 @@ class GroupMembership:
                 left_s = end - time.monotonic()
                 if left_s <= 0:
                     return False
-                self._change_condition.wait(min(left_s, MAX_WAIT_SLICE_S))
+                self._change_condition.wait(min(left_s, MAX_SINGLE_WAIT_S))
             return True
 
     @contextmanager
-    def register_waker(self, waker: Callable[[], None]) -> Iterator[None]:
+    def register_wakeup_callback(self, waker: Callable[[], None]) -> Iterator[None]:
         """Register a callback for each change of the membership while the `with` block runs.
 
         The callback may be called on any thread, and must not block.
         """
-        self._wakers[id(waker)] = waker
+        self._wakeup_callbacks[id(waker)] = waker
         try:
             yield
         finally:
-            del self._wakers[id(waker)]
+            del self._wakeup_callbacks[id(waker)]
 
-    def _wake_all(self) -> None:
+    def _wake_all_waiters(self) -> None:
         """Wake all threads and tasks that wait for a change. The caller must hold the lock."""
         self._change_condition.notify_all()
-        for waker in tuple(self._wakers.values()):
+        for waker in tuple(self._wakeup_callbacks.values()):
             waker()
 
-    def _wake_thread(self) -> None:
+    def _wake_connection_thread(self) -> None:
         """Wake the thread that talks to the daemon. The caller must hold the lock."""
         if self._wakeup_fd >= 0:
             os.eventfd_write(self._wakeup_fd, 1)
@@ -286,7 +286,7 @@ class GroupMembership:
         with self._change_condition:
             for event in diff_views(EMPTY_VIEW, self.view, {}, "it leads already"):
                 listener(event)
-            if self.is_over:
+            if self.has_ended:
                 listener(None)
             self._listeners[id(listener)] = listener
 
@@ -296,7 +296,7 @@ class GroupMembership:
 
     # Work in a term
 
-    def begin_work(self, worker: int, *, exits: bool) -> tuple[TermState, LeaderWork] | None:
+    def begin_leader_work(self, worker: int, *, exits: bool) -> tuple[TermState, LeaderWork] | None:
         """Record that a user function starts in the current term, so that the next leader waits for it.
 
         Args:
@@ -304,16 +304,16 @@ class GroupMembership:
             exits: whether the process ends if the function outlives the term.
 
         Returns:
-            The arguments of `end_work`; None: this process does not lead, so the function must not begin.
+            The arguments of `end_leader_work`; None: this process does not lead, so the function must not begin.
         """
         with self._change_condition:
             if (lead := self.current_term) is None:
                 return None
             work = LeaderWork(worker, exits)
-            lead.works.append(work)
+            lead.running_work.append(work)
             return lead, work
 
-    def end_work(self, lead: TermState, work: LeaderWork, failure: str = "") -> None:
+    def end_leader_work(self, lead: TermState, work: LeaderWork, failure: str = "") -> None:
         """Record that a user function has ended its work in a term.
 
         If it has failed, another member is to lead.
@@ -322,28 +322,28 @@ class GroupMembership:
             # A coroutine that was never finished. The thread may have ended while it held the lock.
             return
         with self._change_condition:
-            self._terms.end_work(lead, work, failure)
-            self._wake_all()
-            self._wake_thread()
+            self._term_tracker.end_work(lead, work, failure)
+            self._wake_all_waiters()
+            self._wake_connection_thread()
 
-    def _confirm_stop(self, token: int, why: str) -> None:
+    def _confirm_term_stopped(self, token: int, why: str) -> None:
         if not self._is_leaving:
             # Otherwise `leave` says it.
-            self.post({"stopped": {"token": token, "why": why}})
+            self.post_to_daemon({"stopped": {"token": token, "why": why}})
 
     # Requests
 
-    def update_join_request(self, fields: ChangeFields) -> None:
+    def update_join_request(self, fields: MemberUpdateFields) -> None:
         """Change this member's metadata or standby flag, and queue the change for the daemon.
 
         Raises:
             ClusterError: this process is no member.
         """
         with self._change_condition:
-            self.check_is_member()
+            self.raise_if_not_member()
             self._join_request.update(fields)
-            self._unsent_changes |= fields
-            self._wake_thread()
+            self._unsent_member_changes |= fields
+            self._wake_connection_thread()
 
     def submit_request(self, request: DaemonRequest) -> None:
         """Queue a request for the daemon. The caller waits for its `answer`, then calls `outbox.forget`.
@@ -352,11 +352,11 @@ class GroupMembership:
             ClusterError: this process is no member.
         """
         with self._change_condition:
-            self.check_is_member()
-            self.outbox.add_request(request, self._terms.find_worker_term(request.worker))
-            self._wake_thread()
+            self.raise_if_not_member()
+            self.outbox.add_request(request, self._term_tracker.find_worker_term(request.worker))
+            self._wake_connection_thread()
 
-    def ask(self, name: RequestName, fields: RequestFields, timeout_s: float | None = None) -> DaemonMessage:
+    def ask(self, name: RequestName, fields: RequestFields, timeout_s: float | None = None) -> MessageFromDaemon:
         """Send a request to the peers daemon, wait for its answer, and return that.
 
         This raises the errors of `DaemonRequest.unwrap_answer`.
@@ -369,28 +369,28 @@ class GroupMembership:
         try:
             with answered:
                 while request.answer is None and (left_s := end - time.monotonic()) > 0:
-                    answered.wait(min(left_s, MAX_WAIT_SLICE_S))
+                    answered.wait(min(left_s, MAX_SINGLE_WAIT_S))
         finally:
             self.outbox.forget(request)
         return request.unwrap_answer()
 
     # Messages
 
-    def post(self, message: ServiceMessage) -> None:
+    def post_to_daemon(self, message: MessageToDaemon) -> None:
         """Queue a message for the daemon that needs no answer.
 
         The message stays queued while there is no connection.
         """
         with self._change_condition:
             self.outbox.post(message)
-            self._wake_thread()
+            self._wake_connection_thread()
 
-    def set_message_handler(self, handler: Callable[[MessageFields], object]) -> None:
+    def set_message_handler(self, handler: Callable[[IncomingMessageFields], object]) -> None:
         """Set the callback for messages from other members. It must neither block nor raise."""
         with self._change_condition:
             self._message_handler = handler
-            while self._early_messages:
-                handler(self._early_messages.popleft())
+            while self._messages_before_handler:
+                handler(self._messages_before_handler.popleft())
 
     # Leaving
 
@@ -402,17 +402,17 @@ class GroupMembership:
         with self._change_condition:
             self._is_leaving = True
             self._heartbeats_end_at = min(self._heartbeats_end_at, read_boot_clock() + timeout_s)
-            self._terms.stop("it leaves the group")
-            self._wake_all()
-            self._wake_thread()
+            self._term_tracker.stop("it leaves the group")
+            self._wake_all_waiters()
+            self._wake_connection_thread()
 
     def has_left(self, worker: int) -> bool:
         """Return whether the member has left, or waits only for the given thread's or task's own work."""
-        return self.is_over or self._terms.runs_work(worker)
+        return self.has_ended or self._term_tracker.is_running_leader_work(worker)
 
     def leave(self, timeout_s: float, worker: int) -> None:
         """Leave the group, after waiting up to the timeout for leader work on other threads or tasks."""
-        if self.is_over:
+        if self.has_ended:
             return
         self.start_leaving(timeout_s)
         self.wait_until(lambda: self.has_left(worker), timeout_s)
@@ -421,9 +421,9 @@ class GroupMembership:
 
     def _run(self) -> None:
         try:
-            while not self._is_over:
+            while not self._has_ended:
                 self._run_connection()
-            while (at := self._terms.enforce_deadlines(read_boot_clock())) < inf:
+            while (at := self._term_tracker.enforce_deadlines(read_boot_clock())) < inf:
                 time.sleep(max(0.0, at - read_boot_clock()))
         finally:
             self._end_membership()
@@ -437,13 +437,13 @@ class GroupMembership:
             self._connection = self._connect_or_start_daemon()
             if self._connection is not None:
                 with self._change_condition:
-                    join_request, self._unsent_changes = dict(self._join_request), {}
+                    join_request, self._unsent_member_changes = dict(self._join_request), {}
                 self._connection.send_line(encode_line({"join": join_request}))
-                while not self._is_over and self._exchange_messages(self._connection):
+                while not self._has_ended and self._exchange_messages(self._connection):
                     pass
         except JoinError as error:
             if not self._has_joined:
-                self._failure = error
+                self._join_error = error
                 self._end_membership()
                 return
             self._record_daemon_error(str(error))
@@ -456,15 +456,15 @@ class GroupMembership:
         finally:
             was_connected = self._disconnect()
         if not was_connected:
-            self._sleep_and_poll(REJOIN_DELAY_S)
+            self._sleep_and_process_deadlines(REJOIN_DELAY_S)
 
-    def _connect_or_start_daemon(self) -> DaemonConnection | None:
+    def _connect_or_start_daemon(self) -> PeersDaemonConnection | None:
         """Connect to the peers daemon, starting one if needed, or return None if the member leaves first."""
-        starter: DaemonStarter | None = None
-        delay_s = FIRST_POLL_INTERVAL_S
-        end = time.monotonic() + START_TIMEOUT_S
+        starter: PeersDaemonStarter | None = None
+        delay_s = FIRST_CONNECT_RETRY_DELAY_S
+        end = time.monotonic() + DAEMON_START_TIMEOUT_S
         try:
-            while not self._is_over:
+            while not self._has_ended:
                 try:
                     return connect(self._directory)
                 except PermissionError as error:
@@ -475,13 +475,13 @@ class GroupMembership:
                     if time.monotonic() > end:
                         raise JoinError(f"the peers daemon does not start; see {self._directory}/daemon.log") from error
                 if starter is None:
-                    from quaestor_actors.cluster.daemon_starter import DaemonStarter  # noqa: PLC0415 - most members find a daemon
+                    from quaestor_actors.cluster.daemon_starter import PeersDaemonStarter  # noqa: PLC0415 - most members find a daemon
 
                     needs_etcd = not {"etcd", "member", "hosts"} & self._join_request.keys()
-                    starter = DaemonStarter(self._directory, needs_etcd=needs_etcd)
+                    starter = PeersDaemonStarter(self._directory, needs_etcd=needs_etcd)
                 starter.poll()
-                self._sleep_and_poll(delay_s)
-                delay_s = min(MAX_POLL_INTERVAL_S, 1.5 * delay_s)
+                self._sleep_and_process_deadlines(delay_s)
+                delay_s = min(MAX_CONNECT_RETRY_DELAY_S, 1.5 * delay_s)
         finally:
             if starter is not None:
                 starter.close()
@@ -492,49 +492,49 @@ class GroupMembership:
         with self._change_condition:
             connection, self._connection = self._connection, None
             was_connected, self._is_connected = self._is_connected, False
-            self._delayed_messages.clear()
+            self._delayed_term_messages.clear()
             self.outbox.on_disconnected()
-            self._wake_all()
+            self._wake_all_waiters()
         if connection is not None:
             # A child that was forked at the wrong moment may still have the connection open.
             connection.shutdown()
             connection.close()
         return was_connected
 
-    def _sleep_and_poll(self, duration_s: float) -> None:
+    def _sleep_and_process_deadlines(self, duration_s: float) -> None:
         """Wait for a duration, and keep processing the deadlines of terms meanwhile."""
         end = read_boot_clock() + duration_s
-        while not self._is_over and (now := read_boot_clock()) < end:
+        while not self._has_ended and (now := read_boot_clock()) < end:
             self._wait_for_message(min(self._process_deadlines(), end) - now)
 
-    def _exchange_messages(self, connection: DaemonConnection) -> bool:
+    def _exchange_messages(self, connection: PeersDaemonConnection) -> bool:
         """Send pending messages, handle incoming ones, and return whether the connection is still open."""
         at = self._process_deadlines()
         if self._is_connected:
-            self._send_all(connection)
+            self._send_heartbeat_and_queued(connection)
             at = 0.0 if self.outbox else min(at, self._next_heartbeat_at)
-        if self._is_over or not self._wait_for_message(at - read_boot_clock(), connection):
+        if self._has_ended or not self._wait_for_message(at - read_boot_clock(), connection):
             return True
         is_open = connection.read()
         with self._change_condition:
             has_updates = not is_open
             for message in connection.iter_messages():
                 for name, fields in message.items():
-                    self._handle_or_delay(name, cast("DaemonMessage", {name: fields}))
-                    has_updates = has_updates or name not in ANSWER_MESSAGES
-            while self._delayed_messages and not self._is_over and not self.outbox.has_outdated_answer:
-                self._handle_message(*self._delayed_messages.pop(0))
+                    self._handle_or_delay_message(name, cast("MessageFromDaemon", {name: fields}))
+                    has_updates = has_updates or name not in SELF_WAKING_MESSAGE_NAMES
+            while self._delayed_term_messages and not self._has_ended and not self.outbox.has_outdated_answer:
+                self._handle_message(*self._delayed_term_messages.pop(0))
             if self._is_connected:
                 self._last_received_at, self._daemon_error = read_boot_clock(), ""
-            if self._has_joined and not self._awaits_term and not self._is_over:
+            if self._has_joined and not self._is_awaiting_term_message and not self._has_ended:
                 self._publish_view()
             if has_updates:
-                self._wake_all()
-        if not is_open and not self._is_over:
+                self._wake_all_waiters()
+        if not is_open and not self._has_ended:
             self._record_connection_loss("the peers daemon has ended, and starts again")
         return is_open
 
-    def _wait_for_message(self, duration_s: float, connection: DaemonConnection | None = None) -> bool:
+    def _wait_for_message(self, duration_s: float, connection: PeersDaemonConnection | None = None) -> bool:
         """Wait for a message from the daemon, a wakeup or a timeout, and return whether a message came."""
         poller = select.poll()
         poller.register(self._wakeup_fd, select.POLLIN)
@@ -545,7 +545,7 @@ class GroupMembership:
             os.eventfd_read(self._wakeup_fd)
         return connection is not None and connection.fileno() in found
 
-    def _send_all(self, connection: DaemonConnection) -> None:
+    def _send_heartbeat_and_queued(self, connection: PeersDaemonConnection) -> None:
         now = read_boot_clock()
         if now >= self._next_heartbeat_at:
             # If this process was paused, the daemon's answers may wait unread.
@@ -556,18 +556,18 @@ class GroupMembership:
             if was_on_time and now > self._last_received_at + self._lease_s:
                 self._record_daemon_error("the peers daemon does not answer")
         with self._change_condition:
-            changes, self._unsent_changes = self._unsent_changes, {}
+            changes, self._unsent_member_changes = self._unsent_member_changes, {}
         if changes:
             connection.send({"change": changes})
-        self.outbox.send_queued(connection, now + MAX_SEND_SLICE_S)
+        self.outbox.send_queued(connection, now + MAX_SEND_BURST_S)
 
     def _process_deadlines(self) -> float:
         """Handle all deadlines that have passed, and return the time of the next one."""
         with self._change_condition:
             now = read_boot_clock()
-            at = self._terms.enforce_deadlines(now)
+            at = self._term_tracker.enforce_deadlines(now)
             for request in self.outbox.pending_requests:
-                due = inf if request.lead is None else self._terms.find_answer_deadline(request.lead)
+                due = inf if request.lead is None else self._term_tracker.find_answer_deadline(request.lead)
                 if now < due:
                     at = min(at, due)
                 else:
@@ -578,27 +578,29 @@ class GroupMembership:
                     self._publish_view()
                 else:
                     at = min(at, self._view_valid_until)
-            if self._is_leaving and not self._is_over and not self._terms.is_working:
+            if self._is_leaving and not self._has_ended and not self._term_tracker.has_running_work:
                 if self._leave_deadline == inf:
                     self._leave_deadline = now + LEAVE_ANSWER_TIMEOUT_S
-                    self.post({"leave": {}})
+                    self.post_to_daemon({"leave": {}})
                 if not self._has_joined or now >= self._leave_deadline:
                     self._end_membership()
                 at = min(at, self._leave_deadline)
             if now >= self._next_poll_at:
                 # A term may have ended.
-                self._wake_all()
+                self._wake_all_waiters()
             self._next_poll_at = at
             return at
 
-    def _handle_or_delay(self, name: str, message: DaemonMessage) -> None:
-        begins_term = name == "leads" and message["leads"]["token"] not in {None, self._terms.token}
-        if (begins_term and self.outbox.has_outdated_answer) or (self._delayed_messages and name in {"leads", "stop"}):
-            self._delayed_messages.append((name, message))
+    def _handle_or_delay_message(self, name: str, message: MessageFromDaemon) -> None:
+        begins_term = name == "leads" and message["leads"]["token"] not in {None, self._term_tracker.token}
+        if (begins_term and self.outbox.has_outdated_answer) or (
+            self._delayed_term_messages and name in {"leads", "stop"}
+        ):
+            self._delayed_term_messages.append((name, message))
         else:
             self._handle_message(name, message)
 
-    def _handle_message(self, name: str, message: DaemonMessage) -> None:
+    def _handle_message(self, name: str, message: MessageFromDaemon) -> None:
         """Handle one message from the peers daemon. `name` is the message's only key."""
         match name:
             case "joined":
@@ -610,8 +612,8 @@ class GroupMembership:
                 self._on_group_changed(message[name])
             case "leads":
                 fields = message[name]
-                self._terms.update_term(fields["token"], fields["until"])
-                self._view_valid_until, self._awaits_term, self._has_joined = fields["until"], False, True
+                self._term_tracker.update_term(fields["token"], fields["until"])
+                self._view_valid_until, self._is_awaiting_term_message, self._has_joined = fields["until"], False, True
             case "stop":
                 self._on_stop_request(message[name])
             case "trouble":
@@ -619,17 +621,17 @@ class GroupMembership:
             case "left":
                 self._end_membership()
             case "written" | "value" | "failed" | "handed" | "answered" | "state" | "stale":
-                self.outbox.receive(message[name]["id"], message)
+                self.outbox.dispatch_answer(message[name]["id"], message)
             case "message":
                 self._message_handler(message[name])
             case _:
                 """A later version of the daemon may send other messages, which are ignored."""
 
-    def _on_stop_request(self, fields: StopFields) -> None:
-        self._terms.stop(fields["why"], token=fields["token"])
+    def _on_stop_request(self, fields: StopLeadingFields) -> None:
+        self._term_tracker.stop(fields["why"], token=fields["token"])
         self._leader_change_reason = fields["why"]
         for request in self.outbox.pending_requests:
-            if request.name == "hand_over" and self._terms.runs_work(request.worker):
+            if request.name == "hand_over" and self._term_tracker.is_running_leader_work(request.worker):
                 # The work itself has asked, and must end first.
                 request.finish({"handed": {}})
 
@@ -644,33 +646,35 @@ class GroupMembership:
         # A daemon that starts again must not give this process another name.
         self._join_request["identifier"] = self.identifier
         self._peers = {each["identifier"]: parse_peer(each) for each in fields["peers"]}
-        self._leader = "" if fields["leader"] is None else fields["leader"]["identifier"]
+        self._leader_identifier = "" if fields["leader"] is None else fields["leader"]["identifier"]
         assert self._connection is not None  # noqa: S101 - it has brought this
         self.outbox.on_connected(self._connection.pid, fields.get("knows", ()))
-        self._is_connected = self._awaits_term = self._has_unpublished_updates = True
+        self._is_connected = self._is_awaiting_term_message = self._has_unpublished_updates = True
         self._etcd_error = ""
 
-    def _on_group_changed(self, fields: GroupFields) -> None:
+    def _on_group_changed(self, fields: GroupUpdateFields) -> None:
         self._has_unpublished_updates = True
         for gone in fields["gone"]:
             self._peers.pop(gone["identifier"], None)
             self._leave_reasons[gone["identifier"]] = gone["why"]
         self._peers |= {each["identifier"]: parse_peer(each) for each in fields["changed"]}
-        leader, previous = fields["leader"], self._leader
-        self._leader = "" if leader is None else leader["identifier"]
-        if (previous and self._leader != previous) or not self._leader_change_reason:
+        leader, previous = fields["leader"], self._leader_identifier
+        self._leader_identifier = "" if leader is None else leader["identifier"]
+        if (previous and self._leader_identifier != previous) or not self._leader_change_reason:
             # The program may see both steps as one: a leader ends, and another one begins. The first has the reason.
             self._leader_change_reason = fields["why"]
         # `leads` follows. Until then, `is_leader` would contradict the event.
-        self._awaits_term = (
-            leader is not None and self._leader == self.identifier and leader["token"] != self._terms.token
+        self._is_awaiting_term_message = (
+            leader is not None
+            and self._leader_identifier == self.identifier
+            and leader["token"] != self._term_tracker.token
         )
 
     def _publish_view(self) -> None:
         """Rebuild the view of the group if it has changed, and send the changes to all listeners as events."""
-        before, leader, why = self.view, self._leader, self._leader_change_reason
-        if leader == self.identifier and self._terms.stop_reason and self.current_term is None:
-            leader, why = "", why or self._terms.stop_reason
+        before, leader, why = self.view, self._leader_identifier, self._leader_change_reason
+        if leader == self.identifier and self._term_tracker.stop_reason and self.current_term is None:
+            leader, why = "", why or self._term_tracker.stop_reason
         elif read_boot_clock() >= self._view_valid_until or (leader == self.identifier and self.current_term is None):
             leader, why = "", why or "this host has lost its connection to etcd"
         if not self._has_unpublished_updates and leader == ("" if before.leader is None else before.leader.identifier):
@@ -678,11 +682,11 @@ class GroupMembership:
             return
         self.view = build_view(self._peers, leader or None)
         for event in diff_views(before, self.view, self._leave_reasons, why):
-            self.leader_changes += isinstance(event, LeaderChanged) and before is not EMPTY_VIEW
+            self.leader_change_count += isinstance(event, LeaderChanged) and before is not EMPTY_VIEW
             for listener in tuple(self._listeners.values()):
                 listener(event)
         self._leave_reasons, self._leader_change_reason, self._has_unpublished_updates = {}, "", False
-        self._wake_all()
+        self._wake_all_waiters()
 
     def _record_connection_loss(self, reason: str) -> None:
         """Record that the connection to the daemon broke.
@@ -699,16 +703,16 @@ class GroupMembership:
 
     def _end_membership(self) -> None:
         with self._change_condition:
-            if self._is_over:
+            if self._has_ended:
                 return
-            self._is_over = True
-            self._terms.update_term(None, 0.0)
+            self._has_ended = True
+            self._term_tracker.update_term(None, 0.0)
             self.view = EMPTY_VIEW
             for each in self.outbox.pending_requests:
                 each.fail("left", "this process has left the group")
             for listener in tuple(self._listeners.values()):
                 listener(None)
-            self._wake_all()
+            self._wake_all_waiters()
 
     def reset_after_fork(self) -> None:
         """Drop the connection and the view in a forked child, because they belong to the parent."""

@@ -21,10 +21,10 @@ def encode_content(message: object) -> ContentFields:
         ValueError: it is too large, or has numbers that JSON does not have.
     """
     if isinstance(message, bytes | bytearray | memoryview):
-        _check_size(len(message))
+        _check_message_size(len(message))
         return {"bytes": b64encode(message).decode()}
     text = encode_json(message, what="a message")
-    _check_size(len(text))
+    _check_message_size(len(text))
     # As a text, because only the receiver needs to read it.
     return {"body": text}
 
@@ -47,7 +47,7 @@ def encode_json(value: object, *, what: str) -> str:
         raise type(error)(f"{what} must be JSON: {error}") from None
 
 
-def _check_size(size: int) -> None:
+def _check_message_size(size: int) -> None:
     if size > MAX_MESSAGE_BYTES:
         raise ValueError(
             f"the message has {size:,} bytes, and at most {MAX_MESSAGE_BYTES:,} are possible: send larger things in "

@@ -32,7 +32,7 @@ class RequestIdField(TypedDict, total=False):
     id: Json
 
 
-class _Content(TypedDict, total=False):
+class _MessageContent(TypedDict, total=False):
     body: str
     """The message's content as JSON text."""
     bytes: str
@@ -40,26 +40,26 @@ class _Content(TypedDict, total=False):
 
 
 @final
-class ContentFields(_Content):
+class ContentFields(_MessageContent):
     """The content of a message between members, or of its answer."""
 
 
 @final
-class FailedFields(RequestIdField):
+class RequestFailedFields(RequestIdField):
     """The fields of the message `failed`, which reports why a request has failed."""
 
     kind: FailureKind
     reason: str
 
 
-MemberAnswer: TypeAlias = ContentFields | FailedFields
+MemberAnswer: TypeAlias = ContentFields | RequestFailedFields
 """The answer of another member to a message, or the failure to get one."""
 
 
 # Messages of the service
 
 
-class ServedFields(TypedDict, total=False):
+class ServiceEntryFields(TypedDict, total=False):
     """One service that a joining member provides, as listed in `serves` of the message `join`."""
 
     service: Required[str]
@@ -87,14 +87,14 @@ class JoinHostsFields(TypedDict):
     this: str | None
 
 
-class ChangeFields(TypedDict, total=False):
+class MemberUpdateFields(TypedDict, total=False):
     """The fields of the message `change`, which updates a member's metadata or standby flag."""
 
     metadata: JsonObject
     standby: bool
 
 
-class JoinFields(ChangeFields, total=False):
+class JoinFields(MemberUpdateFields, total=False):
     """The fields of the message `join`, with which a process joins a group. None means the default."""
 
     group: Required[str]
@@ -102,7 +102,7 @@ class JoinFields(ChangeFields, total=False):
     host: str | None
     port: int
     leader: bool
-    serves: list[ServedFields | JsonObject]
+    serves: list[ServiceEntryFields | JsonObject]
     """The services that the member provides. A mapping given by the user is passed on unchecked."""
     lease_s: float
     etcd: JoinEtcdFields | None
@@ -111,7 +111,7 @@ class JoinFields(ChangeFields, total=False):
     member: str | None
 
 
-class HandOverFields(RequestIdField):
+class HandOverRequestFields(RequestIdField):
     """The fields of the message `hand_over`, which asks the leader to step down.
 
     A command, which has not joined the group, adds `group` and `by`.
@@ -122,27 +122,27 @@ class HandOverFields(RequestIdField):
     by: NotRequired[str]
 
 
-class StopFields(TypedDict):
+class StopLeadingFields(TypedDict):
     """The fields of `stop`, which tells a leader to end its term, and of the answer `stopped`."""
 
     token: int
     why: str
 
 
-class ReadFields(RequestIdField):
+class ReadValueFields(RequestIdField):
     """The fields of the message `read`, which reads a value that a leader has written."""
 
     key: str
 
 
-class WriteFields(ReadFields):
+class WriteValueFields(ReadValueFields):
     """The fields of the message `write`, with which a leader stores a value."""
 
     token: int
     value: str | None
 
 
-class TellFields(_Content, RequestIdField):
+class OneWayMessageFields(_MessageContent, RequestIdField):
     """The fields of `tell`, which sends other members a message that needs no answer.
 
     If it has an id, only a failure repeats that id.
@@ -152,7 +152,7 @@ class TellFields(_Content, RequestIdField):
     trace: NotRequired[Mapping[str, str]]
 
 
-class AskFields(TellFields):
+class AskMemberFields(OneWayMessageFields):
     """The fields of `ask`, which sends another member a message that needs an answer."""
 
     key: str
@@ -160,7 +160,7 @@ class AskFields(TellFields):
     until: float
 
 
-class AnswerFields(_Content, RequestIdField):
+class HandlerAnswerFields(_MessageContent, RequestIdField):
     """The fields of `answer`, with which a member answers a message that it has received.
 
     It has either content, or the `kind` and `reason` of a failure.
@@ -171,7 +171,7 @@ class AnswerFields(_Content, RequestIdField):
     reason: NotRequired[str]
 
 
-class FollowFields(RequestIdField):
+class SubscribeStateFields(RequestIdField):
     """The fields of the message `follow`, which subscribes to a shared state."""
 
     state: str
@@ -179,13 +179,13 @@ class FollowFields(RequestIdField):
     unsafe: bool
 
 
-class GetFields(ReadFields):
+class GetStateFields(ReadValueFields):
     """The fields of the message `get`, which reads one key of a shared state."""
 
     state: str
 
 
-class SetFields(RequestIdField):
+class SetStateFields(RequestIdField):
     """The fields of the message `set`, which changes keys of a shared state."""
 
     state: str
@@ -197,27 +197,35 @@ class SetFields(RequestIdField):
 
 RequestName: TypeAlias = Literal["hand_over", "read", "write", "ask", "follow", "get", "set"]
 """The names of the requests that the daemon answers with the request's id."""
-RequestFields: TypeAlias = HandOverFields | ReadFields | WriteFields | AskFields | FollowFields | GetFields | SetFields
+RequestFields: TypeAlias = (
+    HandOverRequestFields
+    | ReadValueFields
+    | WriteValueFields
+    | AskMemberFields
+    | SubscribeStateFields
+    | GetStateFields
+    | SetStateFields
+)
 
 
-class ServiceMessage(TypedDict, total=False):
+class MessageToDaemon(TypedDict, total=False):
     """A message from a service or a command to the peers daemon. It usually has one key."""
 
     join: JoinFields
     alive: EmptyFields
-    change: ChangeFields
-    hand_over: HandOverFields
-    stopped: StopFields
-    write: WriteFields
-    read: ReadFields
+    change: MemberUpdateFields
+    hand_over: HandOverRequestFields
+    stopped: StopLeadingFields
+    write: WriteValueFields
+    read: ReadValueFields
     leave: EmptyFields
-    ask: AskFields
-    tell: TellFields
-    answer: AnswerFields
-    follow: FollowFields
+    ask: AskMemberFields
+    tell: OneWayMessageFields
+    answer: HandlerAnswerFields
+    follow: SubscribeStateFields
     forget: RequestIdField
-    get: GetFields
-    set: SetFields
+    get: GetStateFields
+    set: SetStateFields
     show: EmptyFields
     services: EmptyFields
 
@@ -237,30 +245,30 @@ class JoinedFields(TypedDict):
     """The protocol features that the daemon supports. An earlier version names none."""
 
 
-class RefusedFields(TypedDict):
+class JoinRefusedFields(TypedDict):
     """The fields of the message `refused`, with which the daemon rejects a join or a message."""
 
     kind: RefusalKind
     reason: str
 
 
-class DepartureFields(TypedDict):
+class DepartedMemberFields(TypedDict):
     """A member that has left, as listed in `gone` of the message `group`."""
 
     identifier: str
     why: str
 
 
-class GroupFields(TypedDict):
+class GroupUpdateFields(TypedDict):
     """The fields of the message `group`, which reports changes of the members and the leader."""
 
     changed: list[PeerDocument]
-    gone: list[DepartureFields]
+    gone: list[DepartedMemberFields]
     leader: LeaderDocument | None
     why: str
 
 
-class LeadsFields(TypedDict):
+class LeaderTermFields(TypedDict):
     """The fields of the message `leads`, which tells a member whether it leads, and until when."""
 
     token: int | None
@@ -268,24 +276,24 @@ class LeadsFields(TypedDict):
 
 
 @final
-class WrittenFields(RequestIdField):
+class WriteSucceededFields(RequestIdField):
     """The fields of the message `written`, which confirms a write."""
 
     revision: int
 
 
-class ValueFields(RequestIdField):
+class ValueReplyFields(RequestIdField):
     """The fields of the message `value`, which answers a read."""
 
     value: NotRequired[str | None]
     revision: int
 
 
-class AnsweredFields(_Content, RequestIdField):
+class AskReplyFields(_MessageContent, RequestIdField):
     """The fields of the message `answered`, which brings another member's answer to an `ask`."""
 
 
-class MessageFields(_Content):
+class IncomingMessageFields(_MessageContent):
     """The fields of `message`, which delivers another member's message to this member."""
 
     key: str | None
@@ -306,7 +314,7 @@ class StateEntryFields(TypedDict):
     value: NotRequired[str]
 
 
-class StateFields(RequestIdField):
+class StateUpdateFields(RequestIdField):
     """The fields of the message `state`, which brings the entries or changes of a shared state."""
 
     revision: int
@@ -315,7 +323,7 @@ class StateFields(RequestIdField):
     has_more: bool
 
 
-class HandedFields(RequestIdField, total=False):
+class HandOverDoneFields(RequestIdField, total=False):
     """The fields of the message `handed`, which confirms that the leader has stepped down.
 
     The SDK answers without `to` if the leader's own work has asked.
@@ -334,21 +342,21 @@ class OutageFields(RequestIdField):
     """The reason for the outage, or None when it is over."""
 
 
-class DaemonMessage(TypedDict, total=False):
+class MessageFromDaemon(TypedDict, total=False):
     """A message from the peers daemon to a service or a command. It usually has one key."""
 
     joined: JoinedFields
-    refused: RefusedFields
-    group: GroupFields
-    leads: LeadsFields
-    stop: StopFields
-    written: WrittenFields
-    value: ValueFields
-    answered: AnsweredFields
-    message: MessageFields
-    state: StateFields
-    handed: HandedFields
-    failed: FailedFields
+    refused: JoinRefusedFields
+    group: GroupUpdateFields
+    leads: LeaderTermFields
+    stop: StopLeadingFields
+    written: WriteSucceededFields
+    value: ValueReplyFields
+    answered: AskReplyFields
+    message: IncomingMessageFields
+    state: StateUpdateFields
+    handed: HandOverDoneFields
+    failed: RequestFailedFields
     stale: OutageFields
     trouble: OutageFields
     left: EmptyFields

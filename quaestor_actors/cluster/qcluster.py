@@ -22,8 +22,8 @@ from quaestor_actors.cluster.peer import Peer
 from quaestor_actors.cluster.qcluster_peers import read_other_peers, read_own_peer
 
 JOIN_TIMEOUT_S = 10.0
-LEADER_TIMEOUT_S = 2.0
-_OWN_ETCD_NAME = "the peers daemon's own"
+LEADER_ELECTION_TIMEOUT_S = 2.0
+_STANDALONE_ETCD_NAME = "the peers daemon's own"
 """The name that the peers daemon reports for the etcd that it runs for one machine."""
 
 
@@ -68,7 +68,7 @@ class QCluster(BaseCluster):
         has_etcd = bool(etcd or os.environ.get(ETCD_VARIABLE))
         hosts = None
         if cookieFile and not has_etcd:
-            _check_own_host(own.host)
+            _reject_wildcard_host(own.host)
             hosts = [join_address(each.host, each.port) for each in (own, *self._peers.values())]
         if not (hosts or has_etcd or os.environ.get("QUAESTOR_MEMBER")):
             _check_peers_are_local(self._peers.values())
@@ -93,14 +93,14 @@ class QCluster(BaseCluster):
             get_logger().warning("no group yet, and no leader: %s", self.trouble or "etcd does not answer")
             return
         try:
-            if self._membership.etcd == _OWN_ETCD_NAME:
+            if self._membership.etcd == _STANDALONE_ETCD_NAME:
                 # This process belongs to a cluster that has no etcd.
                 _check_peers_are_local(self._peers.values())
-            self._check_ports()
+            self._check_peer_ports_match()
         except JoinError:
             self._membership.leave(0.0, threading.get_ident())
             raise
-        self._membership.wait_until(lambda: self._membership.get_leader() is not None, LEADER_TIMEOUT_S)
+        self._membership.wait_until(lambda: self._membership.get_leader() is not None, LEADER_ELECTION_TIMEOUT_S)
 
     def get_leader_info(self) -> Peer | None:
         """Return the leader, which may be this peer, or None if no member leads."""
@@ -112,7 +112,7 @@ class QCluster(BaseCluster):
         found.metadata = {**configured.metadata, **leader.metadata}
         return found
 
-    def _check_ports(self) -> None:
+    def _check_peer_ports_match(self) -> None:
         """Raise `JoinError` if a member has joined with a port other than the configured one."""
         for peer in self.members():
             configured = self._peers.get(peer.identifier)
@@ -129,7 +129,7 @@ def join_address(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def _check_own_host(host: str) -> None:
+def _reject_wildcard_host(host: str) -> None:
     """Raise `JoinError` for a wildcard address, because all peers' files must name the same hosts."""
     if host in {"0.0.0.0", "::"}:  # noqa: S104 - nothing listens there
         raise JoinError(

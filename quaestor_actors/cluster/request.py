@@ -19,7 +19,7 @@ from quaestor_actors.cluster.errors import (
 from quaestor_actors.cluster.terms import TermState
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.protocol import DaemonMessage, FailureKind, RequestFields, RequestName
+    from quaestor_actors.cluster.protocol import FailureKind, MessageFromDaemon, RequestFields, RequestName
 
 REQUEST_TIMEOUT_S = 10.0
 HAND_OVER_TIMEOUT_S = 15.0
@@ -28,7 +28,18 @@ HAND_OVER_TIMEOUT_S = 15.0
 class DaemonRequest:
     """A request to the peers daemon, which holds the answer once that arrives."""
 
-    __slots__ = ("_wake", "answer", "fields", "is_queued", "is_sent", "lead", "name", "number", "timeout_s", "worker")
+    __slots__ = (
+        "_wake",
+        "answer",
+        "fields",
+        "is_queued",
+        "is_sent",
+        "lead",
+        "name",
+        "request_id",
+        "timeout_s",
+        "worker",
+    )
 
     def __init__(
         self,
@@ -44,7 +55,7 @@ class DaemonRequest:
         self.fields = fields
         self.worker = worker
         self.timeout_s = timeout_s or (HAND_OVER_TIMEOUT_S if name == "hand_over" else REQUEST_TIMEOUT_S)
-        self.number = 0
+        self.request_id = 0
         """The id of the request, which the membership sets.
 
         The membership also sets the term in whose work the request was made.
@@ -53,23 +64,23 @@ class DaemonRequest:
         self.is_queued = True
         """Whether the request is about to be sent, for the first time or again."""
         self.is_sent = False
-        self.answer: DaemonMessage | None = None
+        self.answer: MessageFromDaemon | None = None
 
     def encode(self) -> bytes:
         """Encode the request as the line that is sent to the daemon."""
-        return encode_line({self.name: {**self.fields, "id": self.number}})
+        return encode_line({self.name: {**self.fields, "id": self.request_id}})
 
-    def receive(self, answer: DaemonMessage) -> None:
+    def receive(self, answer: MessageFromDaemon) -> None:
         """Finish the request with the daemon's answer. This runs on the membership's thread."""
         self.finish(answer)
 
     @property
-    def required_ability(self) -> str:
+    def required_daemon_feature(self) -> str:
         """The protocol feature that the daemon must support for this request, or "" if none."""
-        return _ABILITY_BY_REQUEST.get(self.name, "")
+        return _DAEMON_FEATURE_BY_REQUEST.get(self.name, "")
 
     @property
-    def is_repeatable(self) -> bool:
+    def is_idempotent(self) -> bool:
         """Whether the request has the same effect if the daemon gets it twice."""
         return self.name not in _NON_IDEMPOTENT_REQUESTS
 
@@ -82,7 +93,7 @@ class DaemonRequest:
         """Finish the request with a failure, unless it has an answer already."""
         self.finish({"failed": {"kind": kind, "reason": reason}})
 
-    def finish(self, answer: DaemonMessage) -> None:
+    def finish(self, answer: MessageFromDaemon) -> None:
         """Set the request's answer and wake its waiter, unless it is already answered.
 
         The caller must hold the membership's lock.
@@ -91,7 +102,7 @@ class DaemonRequest:
             self.answer = answer
             self._wake()
 
-    def unwrap_answer(self) -> DaemonMessage:
+    def unwrap_answer(self) -> MessageFromDaemon:
         """Return the daemon's answer, or raise the exception that matches its failure.
 
         Raises:
@@ -106,17 +117,22 @@ class DaemonRequest:
         if self.answer is None:
             raise error(f"no answer within {self.timeout_s:g} s; the request may have taken effect or not")
         if (failed := self.answer.get("failed")) is not None:
-            kind = _ERROR_CLASSES.get(
-                (self.name, failed["kind"]), _ERROR_CLASSES.get((None, failed["kind"]), ClusterError)
+            kind = _ERROR_CLASS_BY_FAILURE.get(
+                (self.name, failed["kind"]), _ERROR_CLASS_BY_FAILURE.get((None, failed["kind"]), ClusterError)
             )
             raise kind(failed["reason"])
         return self.answer
 
 
-_ABILITY_BY_REQUEST: dict[RequestName, str] = {"ask": "messages", "follow": "states", "get": "states", "set": "states"}
-ABILITIES = frozenset(_ABILITY_BY_REQUEST.values())
+_DAEMON_FEATURE_BY_REQUEST: dict[RequestName, str] = {
+    "ask": "messages",
+    "follow": "states",
+    "get": "states",
+    "set": "states",
+}
+DAEMON_FEATURES = frozenset(_DAEMON_FEATURE_BY_REQUEST.values())
 _NON_IDEMPOTENT_REQUESTS: frozenset[RequestName] = frozenset({"hand_over", "set"})
-_ERROR_CLASSES: dict[tuple[RequestName | None, FailureKind], type[ClusterError]] = {
+_ERROR_CLASS_BY_FAILURE: dict[tuple[RequestName | None, FailureKind], type[ClusterError]] = {
     ("write", "not_leader"): NotLeaderError,
     ("hand_over", "not_leader"): HandOverError,
     ("hand_over", "input"): HandOverError,

@@ -89,7 +89,7 @@ class EtcdHostSnapshot(TypedDict):
     since: float | None
 
 
-class TlsSnapshot(TypedDict):
+class EtcdTlsSnapshot(TypedDict):
     """The paths of the TLS files with which the daemon connects to an etcd."""
 
     ca: str | None
@@ -97,7 +97,7 @@ class TlsSnapshot(TypedDict):
     key: str | None
 
 
-class SpaceSnapshot(TypedDict):
+class EtcdSpaceSnapshot(TypedDict):
     """The database size and quota of an etcd that the peers daemon runs."""
 
     size_bytes: int
@@ -106,15 +106,15 @@ class SpaceSnapshot(TypedDict):
     has_alarm: bool
 
 
-class StoreSnapshot(TypedDict):
+class DaemonEtcdSnapshot(TypedDict):
     """An etcd that the daemon uses, with its groups."""
 
     etcd: str
     is_own: bool
     endpoints: list[str]
     hosts: NotRequired[list[EtcdHostSnapshot]]
-    tls: TlsSnapshot | None
-    space: NotRequired[SpaceSnapshot | None]
+    tls: EtcdTlsSnapshot | None
+    space: NotRequired[EtcdSpaceSnapshot | None]
     user: NotRequired[str | None]
     password_file: NotRequired[str | None]
     offset: NotRequired[int]
@@ -136,4 +136,4 @@ class DaemonSnapshot(TypedDict, total=False):
     code: tuple[str, int, int] | None
     """The installation whose code the daemon runs, as a JSON list of the fields of `Installation`."""
     pid: int
-    stores: Required[list[StoreSnapshot]]
+    stores: Required[list[DaemonEtcdSnapshot]]

@@ -15,28 +15,28 @@ from quaestor_actors.cluster.errors import NotLeaderError, StoreUnavailableError
 from quaestor_actors.cluster.membership import GroupMembership
 from quaestor_actors.cluster.peer import Change
 from quaestor_actors.cluster.request import REQUEST_TIMEOUT_S
-from quaestor_actors.cluster.state_copy import ChangeFeed, StateCopy, ensure_copy
+from quaestor_actors.cluster.state_copy import LocalStateCopy, StateChangeFeed, ensure_local_state_copy
 from quaestor_actors.cluster.state_values import (
-    check_change,
+    check_state_change_limits,
     decode_value,
     encode_values,
-    validate_name,
     validate_state_key,
+    validate_state_name,
 )
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.protocol import SetFields
+    from quaestor_actors.cluster.protocol import SetStateFields
 
 Result = TypeVar("Result")
 
 
-class BaseState(Mapping[str, Any]):
+class BaseSharedState(Mapping[str, Any]):
     """The base class with the non-blocking methods of `State`.
 
     Each read gives a new object, so a program may change it.
     """
 
-    def __init__(self, membership: GroupMembership, copy: StateCopy, token: int | None = None) -> None:
+    def __init__(self, membership: GroupMembership, copy: LocalStateCopy, token: int | None = None) -> None:
         """Wrap this process's local copy of a shared state.
 
         Args:
@@ -45,13 +45,13 @@ class BaseState(Mapping[str, Any]):
             token: the only term in which this object may write; None: it may always write.
         """
         self._membership = membership
-        self._copy = copy
-        self._token = token
+        self._local_copy = copy
+        self._term_token = token
 
     @property
     def name(self) -> str:
         """The name of the state."""
-        return self._copy.state
+        return self._local_copy.state
 
     @property
     def revision(self) -> int:
@@ -59,7 +59,7 @@ class BaseState(Mapping[str, Any]):
 
         Read it before the values: then `changes(since=...)` misses nothing that they do not have.
         """
-        return self._copy.revision
+        return self._local_copy.revision
 
     @property
     def trouble(self) -> str:
@@ -68,17 +68,17 @@ class BaseState(Mapping[str, Any]):
         An example is an etcd without a majority.
         """
         membership = self._membership
-        why_over = membership.end_reason or self._copy.end_reason
+        why_over = membership.end_reason or self._local_copy.end_reason
         return (
             why_over
-            or membership.outbox.explain_missing_ability("states")
+            or membership.outbox.explain_missing_feature("states")
             or membership.last_error
-            or self._copy.stale_reason
+            or self._local_copy.stale_reason
         )
 
     def __getitem__(self, key: str) -> Any:
         """Return the value of a key from the local copy."""
-        if (found := self._get_copy().get(key)) is None:
+        if (found := self._get_local_copy().get(key)) is None:
             raise KeyError(key)
         return decode_value(found[0], key)
 
@@ -88,11 +88,11 @@ class BaseState(Mapping[str, Any]):
 
     def __len__(self) -> int:
         """Return the number of keys."""
-        return len(self._get_copy())
+        return len(self._get_local_copy())
 
     def __contains__(self, key: object) -> bool:
         """Return whether the local copy has the key."""
-        return isinstance(key, str) and self._get_copy().get(key) is not None
+        return isinstance(key, str) and self._get_local_copy().get(key) is not None
 
     def items(self) -> ItemsView[str, Any]:
         """Return the keys and values of a consistent snapshot of the state."""
@@ -110,20 +110,20 @@ class BaseState(Mapping[str, Any]):
         return {key: decode_value(text, key) for key, (text, _) in self._snapshot_entries().items()}
 
     def __repr__(self) -> str:
-        return f"<{self.name}: {len(self._copy)} keys at revision {self.revision}>"
+        return f"<{self.name}: {len(self._local_copy)} keys at revision {self.revision}>"
 
-    def _get_copy(self) -> StateCopy:
+    def _get_local_copy(self) -> LocalStateCopy:
         """Return the local copy of the state, or raise in a forked child, where it would never update.
 
         Raises:
             ClusterError: this process was forked from the member.
         """
         if self._membership.is_forked:
-            self._membership.check_is_member()
-        return self._copy
+            self._membership.raise_if_not_member()
+        return self._local_copy
 
     def _snapshot_entries(self) -> Mapping[str, tuple[str, int]]:
-        copy = self._get_copy()
+        copy = self._get_local_copy()
         with self._membership.lock:
             return copy.snapshot_entries()
 
@@ -133,39 +133,39 @@ class BaseState(Mapping[str, Any]):
 
     def _build_change_request(
         self, texts: Mapping[str, str | None], revisions: Mapping[str, int] | None = None
-    ) -> SetFields:
+    ) -> SetStateFields:
         """Validate a change of the state, and return the fields of its `set` request.
 
         Args:
             texts: the new values as JSON; None: delete the key.
             revisions: the revisions of the keys on which the change depends.
         """
-        if self._token is not None and self._membership.is_over:
-            raise NotLeaderError(f"the term {self._token} is over: this process has left the group, or was forked")
-        check_change(texts, revisions or {})
+        if self._term_token is not None and self._membership.has_ended:
+            raise NotLeaderError(f"the term {self._term_token} is over: this process has left the group, or was forked")
+        check_state_change_limits(texts, revisions or {})
         return {
             "state": self.name,
             "values": texts,
             "revisions": revisions or {},
-            "token": self._token,
+            "token": self._term_token,
             # `state()` has checked the etcd.
             "unsafe": True,
         }
 
-    def _has_seen_change(self, texts: Mapping[str, str | None], revision: int) -> bool:
+    def _has_received_own_write(self, texts: Mapping[str, str | None], revision: int) -> bool:
         """Return whether the local copy has received this process's write, or never will."""
-        if self._membership.is_over or self._copy.end_reason:
+        if self._membership.has_ended or self._local_copy.end_reason:
             return True
         # Deleting missing keys changes nothing.
-        are_gone = all(text is None and self._copy.get(key) is None for key, text in texts.items())
-        return self._copy.revision >= revision or are_gone
+        are_gone = all(text is None and self._local_copy.get(key) is None for key, text in texts.items())
+        return self._local_copy.revision >= revision or are_gone
 
-    def _has_newer_revision(self, draft: Draft) -> bool:
+    def _has_newer_revision_than_draft(self, draft: Draft) -> bool:
         """Return whether the local copy has a newer revision of any key that a transaction has used."""
-        return any(self._copy.get_revision(key) != revision for key, revision in draft.revisions.items())
+        return any(self._local_copy.get_revision(key) != revision for key, revision in draft.revisions.items())
 
 
-class State(BaseState):
+class State(BaseSharedState):
     """A dictionary that all members of a group share, for programs without asyncio."""
 
     def read(self, key: str, default: Any = None) -> Any:
@@ -216,7 +216,7 @@ class State(BaseState):
         Raises:
             TypeError: the function has returned None.
         """
-        return self.transact(partial(replace_value, key, function, default))
+        return self.transact(partial(apply_function_to_key, key, function, default))
 
     def transact(self, function: Callable[[Draft], Result]) -> Result:
         """Run a function as a transaction on the state, and return its result.
@@ -233,7 +233,9 @@ class State(BaseState):
                 if draft.revisions:
                     self._write_and_wait(self._build_change_request(draft.texts, draft.revisions))
             except ValueChangedError:
-                if not self._membership.wait_until(partial(self._has_newer_revision, draft), REQUEST_TIMEOUT_S):
+                if not self._membership.wait_until(
+                    partial(self._has_newer_revision_than_draft, draft), REQUEST_TIMEOUT_S
+                ):
                     raise StoreUnavailableError(f"{self.name} is out of date, and etcd does not answer") from None
             else:
                 if draft.error is not None:
@@ -249,9 +251,9 @@ class State(BaseState):
         Raises:
             ChangesLostError: changes that old are not kept any more.
         """
-        return self._iter_changes(ChangeFeed(self.name, self.revision if since is None else since))
+        return self._iter_changes(StateChangeFeed(self.name, self.revision if since is None else since))
 
-    def _iter_changes(self, log: ChangeFeed | None) -> Iterator[Change]:
+    def _iter_changes(self, log: StateChangeFeed | None) -> Iterator[Change]:
         while log is not None:
             self._membership.submit_request(log)
             try:
@@ -260,25 +262,27 @@ class State(BaseState):
                     yield from log.pop_changes()
             finally:
                 self._membership.outbox.forget(log)
-            log = None if self._membership.is_over else log.create_next_feed()
+            log = None if self._membership.has_ended else log.create_next_feed()
 
-    def _write_and_wait(self, fields: SetFields) -> None:
+    def _write_and_wait(self, fields: SetStateFields) -> None:
         revision = self._membership.ask("set", fields)["written"]["revision"]
-        self._membership.wait_until(partial(self._has_seen_change, fields["values"], revision), REQUEST_TIMEOUT_S)
+        self._membership.wait_until(
+            partial(self._has_received_own_write, fields["values"], revision), REQUEST_TIMEOUT_S
+        )
 
 
-def open_state(membership: GroupMembership, name: str, *, unsafe: bool, token: int | None = None) -> State:
+def open_shared_state(membership: GroupMembership, name: str, *, unsafe: bool, token: int | None = None) -> State:
     """Subscribe to a shared state, wait until all of it has arrived, and return it."""
-    copy = ensure_copy(membership, validate_name(name), unsafe=unsafe)
-    while not copy.has_progressed(parts := copy.received_parts) and membership.wait_until(
-        partial(copy.has_progressed, parts), REQUEST_TIMEOUT_S
+    copy = ensure_local_state_copy(membership, validate_state_name(name), unsafe=unsafe)
+    while not copy.has_loading_progressed(parts := copy.received_chunk_count) and membership.wait_until(
+        partial(copy.has_loading_progressed, parts), REQUEST_TIMEOUT_S
     ):
         pass
-    check_copy(membership, copy)
+    raise_if_state_unreadable(membership, copy)
     return State(membership, copy, token)
 
 
-def check_copy(membership: GroupMembership, copy: StateCopy) -> None:
+def raise_if_state_unreadable(membership: GroupMembership, copy: LocalStateCopy) -> None:
     """Raise an error if a state could not be read.
 
     Raises:
@@ -292,7 +296,7 @@ def check_copy(membership: GroupMembership, copy: StateCopy) -> None:
         raise StoreUnavailableError(f"{copy.state} cannot be read: {membership.last_error or 'etcd does not answer'}")
 
 
-def replace_value(key: str, function: Callable[[Any], Any], default: Any, draft: Draft) -> Any:
+def apply_function_to_key(key: str, function: Callable[[Any], Any], default: Any, draft: Draft) -> Any:
     """Replace a key's value in a draft with `function(value)`, and return the new value."""
     draft[key] = value = function(draft[key] if key in draft else deepcopy(default))
     if value is None:

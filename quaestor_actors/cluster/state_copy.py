@@ -15,9 +15,14 @@ from quaestor_actors.cluster.request import DaemonRequest
 from quaestor_actors.cluster.state_values import decode_value
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.protocol import DaemonMessage, FollowFields, StateEntryFields, StateFields
+    from quaestor_actors.cluster.protocol import (
+        MessageFromDaemon,
+        StateEntryFields,
+        StateUpdateFields,
+        SubscribeStateFields,
+    )
 
-MAX_BUFFERED_BYTES = 20_000_000
+MAX_BUFFERED_CHANGE_BYTES = 20_000_000
 """The approximate memory limit for the changes that a slow program has not read yet.
 
 etcd keeps the rest.
@@ -26,40 +31,40 @@ CHANGE_OVERHEAD_BYTES = 500
 """The estimated memory overhead of one buffered change, besides its value."""
 
 
-def _wake_nobody() -> None:
+def _skip_wakeup() -> None:
     """Do nothing, because callers wait for the state itself and not for a single answer."""
 
 
-class StateFeed(DaemonRequest):
+class BaseStateSubscription(DaemonRequest):
     """A long-lived request to the daemon whose answers bring a shared state or its changes.
 
     Its `answer` is only set when no more of them will come.
     """
 
-    fields: FollowFields
+    fields: SubscribeStateFields
 
     def __init__(self, state: str, *, since: int | None, unsafe: bool) -> None:
         """Create the subscription to a state, either in full or from a revision on."""
-        super().__init__("follow", {"state": state, "since": since, "unsafe": unsafe}, worker=0, wake=_wake_nobody)
+        super().__init__("follow", {"state": state, "since": since, "unsafe": unsafe}, worker=0, wake=_skip_wakeup)
         self.state = state
         self.stale_reason = ""
         """The reason why the data received so far may be out of date."""
 
-    def receive(self, answer: DaemonMessage) -> None:
+    def receive(self, answer: MessageFromDaemon) -> None:
         """Handle a chunk of the state, a report that the state is stale, or a failure from the daemon."""
         if "state" in answer:
-            self.apply_part(answer["state"])
+            self.apply_chunk(answer["state"])
         elif "stale" in answer:
             self.stale_reason = answer["stale"]["reason"] or ""
         else:
             super().receive(answer)
 
-    def apply_part(self, fields: StateFields) -> None:
+    def apply_chunk(self, fields: StateUpdateFields) -> None:
         """Apply one chunk of the state or of a change."""
         raise NotImplementedError
 
 
-class StateCopy(StateFeed):
+class LocalStateCopy(BaseStateSubscription):
     """The local copy of a shared state, with all keys and their JSON values.
 
     The membership's thread applies the changes.
@@ -70,7 +75,7 @@ class StateCopy(StateFeed):
         super().__init__(state, since=None, unsafe=unsafe)
         self.revision = 0
         """The revision of the last change, or 0 if the state has not been loaded yet."""
-        self.received_parts = 0
+        self.received_chunk_count = 0
         """The number of chunks received so far, which shows progress while a large state loads."""
         self._entries: dict[str, tuple[str, int]] = {}
         self._partial_entries: list[tuple[str, str | None, int]] = []
@@ -80,21 +85,21 @@ class StateCopy(StateFeed):
         """
         self._partial_revision = 0
         """The revision of the state or change that is currently arriving in chunks."""
-        self._is_shared = False
+        self._needs_copy_on_write = False
         """Whether `_entries` was given to the program as a snapshot, and must be copied before a change."""
-        self._awaits_snapshot = False
+        self._is_awaiting_full_state = False
 
     def encode(self) -> bytes:
         """Encode the request for the whole state, and drop any chunks left from a broken connection."""
         self._partial_entries = []
-        self._awaits_snapshot = True
+        self._is_awaiting_full_state = True
         self.stale_reason = "the state is being read"
         return super().encode()
 
     @property
     def is_outdated(self) -> bool:
         """Whether the copy came over a previous connection and has not been reloaded yet."""
-        return bool(self.revision) and self.answer is None and (self.is_queued or self._awaits_snapshot)
+        return bool(self.revision) and self.answer is None and (self.is_queued or self._is_awaiting_full_state)
 
     @property
     def end_reason(self) -> str:
@@ -104,9 +109,9 @@ class StateCopy(StateFeed):
         """
         return "" if self.answer is None else self.answer["failed"]["reason"]
 
-    def has_progressed(self, previous_parts: int) -> bool:
+    def has_loading_progressed(self, previous_parts: int) -> bool:
         """Return whether loading the state has finished, has failed, or has brought further chunks."""
-        return bool(self.revision or self.answer) or self.received_parts > previous_parts
+        return bool(self.revision or self.answer) or self.received_chunk_count > previous_parts
 
     def get(self, key: str) -> tuple[str, int] | None:
         """Return the JSON text and the revision of a key, or None if it does not exist."""
@@ -119,26 +124,26 @@ class StateCopy(StateFeed):
 
     def snapshot_entries(self) -> Mapping[str, tuple[str, int]]:
         """Return a consistent snapshot of all entries. The caller must hold the membership's lock."""
-        self._is_shared = True
+        self._needs_copy_on_write = True
         return self._entries
 
     def __len__(self) -> int:
         return len(self._entries)
 
-    def apply_part(self, fields: StateFields) -> None:
+    def apply_chunk(self, fields: StateUpdateFields) -> None:
         """Collect one chunk of the state or of a transaction, and apply all chunks after the last one."""
         if fields["revision"] != self._partial_revision:
             # If the daemon loses etcd while it sends the state, it begins anew.
             self._partial_entries, self._partial_revision = [], fields["revision"]
         self._partial_entries += [(each["key"], each.get("value"), each["revision"]) for each in fields["entries"]]
-        self.received_parts += 1
+        self.received_chunk_count += 1
         if fields["has_more"]:
             return
         if fields["is_whole"]:
-            self._entries, self._is_shared, self.stale_reason = {}, False, ""
-            self._awaits_snapshot = False
-        elif self._is_shared:
-            self._entries, self._is_shared = dict(self._entries), False
+            self._entries, self._needs_copy_on_write, self.stale_reason = {}, False, ""
+            self._is_awaiting_full_state = False
+        elif self._needs_copy_on_write:
+            self._entries, self._needs_copy_on_write = dict(self._entries), False
         for key, text, revision in self._partial_entries:
             if text is None:
                 self._entries.pop(key, None)
@@ -148,7 +153,7 @@ class StateCopy(StateFeed):
         self.revision = fields["revision"]
 
 
-class ChangeFeed(StateFeed):
+class StateChangeFeed(BaseStateSubscription):
     """A buffer of the changes of a state that a program has not read yet."""
 
     def __init__(self, state: str, revision: int) -> None:
@@ -167,7 +172,7 @@ class ChangeFeed(StateFeed):
         self._partial_entries = []
         return super().encode()
 
-    def apply_part(self, fields: StateFields) -> None:
+    def apply_chunk(self, fields: StateUpdateFields) -> None:
         """Collect one chunk of a transaction's changes, and buffer all of them after the last chunk."""
         if self._is_full:
             return
@@ -178,7 +183,7 @@ class ChangeFeed(StateFeed):
             )
             self._unread_changes.extend(self._partial_entries)
             self._partial_entries, self._revision = [], fields["revision"]
-            self._is_full = self._buffered_bytes > MAX_BUFFERED_BYTES
+            self._is_full = self._buffered_bytes > MAX_BUFFERED_CHANGE_BYTES
 
     def has_updates(self) -> bool:
         """Return whether the feed has unread changes or has ended."""
@@ -188,14 +193,14 @@ class ChangeFeed(StateFeed):
         """Return whether the feed has ended and the program has read all of its changes."""
         return not self._unread_changes and (self._is_full or self.answer is not None)
 
-    def create_next_feed(self) -> ChangeFeed | None:
+    def create_next_feed(self) -> StateChangeFeed | None:
         """Return a new feed that continues where this full one stopped, or None if none can follow.
 
         Raises:
             ChangesLostError: they are not kept any more.
         """
         if self.answer is None:
-            return ChangeFeed(self.state, self._revision)
+            return StateChangeFeed(self.state, self._revision)
         self.unwrap_answer()
         return None
 
@@ -211,7 +216,7 @@ class ChangeFeed(StateFeed):
             yield Change(each["key"], value, is_deleted="value" not in each, revision=revision)
 
 
-def ensure_copy(membership: GroupMembership, state: str, *, unsafe: bool) -> StateCopy:
+def ensure_local_state_copy(membership: GroupMembership, state: str, *, unsafe: bool) -> LocalStateCopy:
     """Return this process's local copy of a state, subscribing if needed. It may still be empty.
 
     Raises:
@@ -222,11 +227,11 @@ def ensure_copy(membership: GroupMembership, state: str, *, unsafe: bool) -> Sta
             (
                 each
                 for each in membership.outbox.pending_requests
-                if isinstance(each, StateCopy) and each.state == state
+                if isinstance(each, LocalStateCopy) and each.state == state
             ),
             None,
         )
-        if found is None or membership.is_over:
-            found = StateCopy(state, unsafe=unsafe)
+        if found is None or membership.has_ended:
+            found = LocalStateCopy(state, unsafe=unsafe)
             membership.submit_request(found)
         return found

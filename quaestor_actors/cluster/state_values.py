@@ -12,11 +12,11 @@ from quaestor_actors.cluster.message_content import encode_json
 MAX_CHANGE_BYTES = 1_000_000
 """The maximum total size of the values in one change. etcd accepts requests of up to 1.5 MB."""
 MAX_KEY_BYTES = 512
-MAX_KEYS = 100
+MAX_KEYS_PER_CHANGE = 100
 """The maximum number of keys in one change. etcd takes 128, and the peers daemon needs some itself."""
 
 
-def validate_name(name: str, *, what: str = "the name") -> str:
+def validate_state_name(name: str, *, what: str = "the name") -> str:
     """Return the name of a state, or a key, after validating it.
 
     Raises:
@@ -33,7 +33,7 @@ def validate_state_key(key: str) -> str:
     Raises:
         ValueError: it is invalid.
     """
-    return validate_name(key, what="a key")
+    return validate_state_name(key, what="a key")
 
 
 def encode_values(values: Mapping[str, object]) -> dict[str, str | None]:
@@ -60,7 +60,7 @@ def decode_value(text: str, key: str) -> Any:
         ) from None
 
 
-def check_change(texts: Mapping[str, str | None], revisions: Mapping[str, int]) -> None:
+def check_state_change_limits(texts: Mapping[str, str | None], revisions: Mapping[str, int]) -> None:
     """Raise an error for a change that etcd would refuse.
 
     Args:
@@ -73,8 +73,10 @@ def check_change(texts: Mapping[str, str | None], revisions: Mapping[str, int]) 
     keys = texts.keys() | revisions.keys()
     for key in keys:
         validate_state_key(key)
-    if len(keys) > MAX_KEYS:
-        raise ValueError(f"{len(keys):,} keys cannot change together, but {MAX_KEYS}: change them in several steps")
+    if len(keys) > MAX_KEYS_PER_CHANGE:
+        raise ValueError(
+            f"{len(keys):,} keys cannot change together, but {MAX_KEYS_PER_CHANGE}: change them in several steps"
+        )
     if (size := sum(len(text or "") for text in texts.values())) > MAX_CHANGE_BYTES:
         raise ValueError(
             f"{', '.join(texts):.100}: the change has {size:,} bytes, "

@@ -10,14 +10,14 @@ from contextlib import suppress
 from math import inf
 from typing import NamedTuple
 
-OVERRUN_EXIT_CODE = 75
+TERM_OVERRUN_EXIT_CODE = 75
 """The exit code of a process whose leader work has outlived its term.
 
 It is EX_TEMPFAIL of sysexits.h.
 """
 
 _STDERR_FD = 2
-_STDERR_WAIT_MS = 200
+_STDERR_WRITE_TIMEOUT_MS = 200
 
 
 def read_boot_clock() -> float:
@@ -44,7 +44,7 @@ def describe_work_failure(error: BaseException) -> str:
 class TermState:
     """The token, deadline and running work of one term in which this process is the leader."""
 
-    __slots__ = ("exit_at", "stop_reason", "token", "until", "works")
+    __slots__ = ("exit_at", "running_work", "stop_reason", "token", "until")
 
     def __init__(self, token: int, until: float) -> None:
         """Store the token and the end time of a new term."""
@@ -53,7 +53,7 @@ class TermState:
         """The time at which the term ends, unless the daemon extends it."""
         self.stop_reason = ""
         """The reason why the term's work must stop, or "" if it may continue."""
-        self.works: list[LeaderWork] = []
+        self.running_work: list[LeaderWork] = []
         self.exit_at = inf
         """The time at which the process exits if the term's work is still running."""
 
@@ -76,10 +76,10 @@ class TermTracker:
             margin_s: the seconds between the end of a term and the time when another member may lead.
             confirm: tells the daemon that the work of a term has ended, with the token and the reason.
         """
-        self.count = 0
+        self.term_count = 0
         """The number of times that this process has become leader."""
         self._group = group
-        self._margin_s = margin_s
+        self._safety_margin_s = margin_s
         self._confirm_stop = confirm
         self._latest_term: TermState | None = None
         """The current term, or else the last one."""
@@ -103,25 +103,25 @@ class TermTracker:
         return "" if self._latest_term is None else self._latest_term.stop_reason
 
     @property
-    def is_working(self) -> bool:
+    def has_running_work(self) -> bool:
         """Whether a user function is running in a term that has not expired."""
         return (
             self._latest_term is not None
-            and bool(self._latest_term.works)
+            and bool(self._latest_term.running_work)
             and read_boot_clock() < self._latest_term.until
         )
 
     def find_worker_term(self, worker: int) -> TermState | None:
         """Return the unexpired term in which a thread or task runs leader work, or None."""
         last = self._latest_term
-        if last is None or read_boot_clock() >= last.until or all(work.worker != worker for work in last.works):
+        if last is None or read_boot_clock() >= last.until or all(work.worker != worker for work in last.running_work):
             return None
         return last
 
-    def runs_work(self, worker: int) -> bool:
+    def is_running_leader_work(self, worker: int) -> bool:
         """Return whether a thread or task is running leader work in any term."""
         terms = self._previous_terms if self._latest_term is None else (*self._previous_terms, self._latest_term)
-        return any(work.worker == worker for term in terms for work in term.works)
+        return any(work.worker == worker for term in terms for work in term.running_work)
 
     def update_term(self, token: int | None, until: float) -> None:
         """Begin, extend or end the current term according to the daemon's report.
@@ -136,19 +136,19 @@ class TermTracker:
                 # Only the certainty was lost for a while, and no other member has led. Work that still runs is in its
                 # term again, and the reason to stop remains.
                 resumed = TermState(last.token, until)
-                resumed.works, resumed.stop_reason = last.works, last.stop_reason
+                resumed.running_work, resumed.stop_reason = last.running_work, last.stop_reason
                 self._latest_term = resumed
-                self.count += 1
+                self.term_count += 1
             # The daemon may have ended before it knew.
             self._confirm_if_stopped()
             return
         if last is not None:
             last.until = min(last.until, read_boot_clock())
         if token is not None:
-            if last is not None and last.works:
+            if last is not None and last.running_work:
                 self._previous_terms.append(last)
             self._latest_term = TermState(token, until)
-            self.count += 1
+            self.term_count += 1
 
     def stop(self, why: str, *, token: int | None = None) -> None:
         """Ask the work of the current term to stop. With a token, do so only if the term has that token."""
@@ -161,7 +161,7 @@ class TermTracker:
 
         If it has failed, another member is to lead.
         """
-        lead.works.remove(work)
+        lead.running_work.remove(work)
         if self._latest_term is not None and self._latest_term.token == lead.token:
             if failure:
                 self._latest_term.stop_reason = self._latest_term.stop_reason or failure
@@ -172,41 +172,41 @@ class TermTracker:
 
         Work that was asked to stop has no time left after the term, so its deadline is earlier.
         """
-        return lead.until - self._margin_s if lead.stop_reason else lead.until
+        return lead.until - self._safety_margin_s if lead.stop_reason else lead.until
 
     def enforce_deadlines(self, now: float) -> float:
         """Exit the process if work has outlived its term, and return when the next check is due.
 
         If work does not end soon after its term, the process ends: another member is about to lead.
         """
-        self._previous_terms = [each for each in self._previous_terms if each.works]
+        self._previous_terms = [each for each in self._previous_terms if each.running_work]
         at = inf
         for each in self._previous_terms if self._latest_term is None else (*self._previous_terms, self._latest_term):
             if now < each.until:
                 at = min(at, each.until)
-            elif any(work.exits for work in each.works):
+            elif any(work.exits for work in each.running_work):
                 if each.exit_at == inf:
                     # Work that was asked to end has had its time.
-                    each.exit_at = now if each.stop_reason else now + self._margin_s
+                    each.exit_at = now if each.stop_reason else now + self._safety_margin_s
                 if now >= each.exit_at:
-                    self._exit_on_overrun()
+                    self._exit_on_term_overrun()
                 at = min(at, each.exit_at)
         return at
 
     def _confirm_if_stopped(self) -> None:
         last = self._latest_term
-        if last is not None and last.stop_reason and not last.works:
+        if last is not None and last.stop_reason and not last.running_work:
             self._confirm_stop(last.token, last.stop_reason)
 
-    def _exit_on_overrun(self) -> None:
+    def _exit_on_term_overrun(self) -> None:
         text = (
             f"quaestor: the work of the leader of {self._group} did not end with its term, and another member may lead "
-            f"now: this process exits with code {OVERRUN_EXIT_CODE}\n"
+            f"now: this process exits with code {TERM_OVERRUN_EXIT_CODE}\n"
         )
         poller = select.poll()
         poller.register(_STDERR_FD, select.POLLOUT)
         # Nothing may keep the process from ending: no missing stderr, and no full pipe.
         with suppress(OSError):
-            if any(event == select.POLLOUT for _, event in poller.poll(_STDERR_WAIT_MS)):
+            if any(event == select.POLLOUT for _, event in poller.poll(_STDERR_WRITE_TIMEOUT_MS)):
                 os.write(_STDERR_FD, text.encode())
-        os._exit(OVERRUN_EXIT_CODE)
+        os._exit(TERM_OVERRUN_EXIT_CODE)

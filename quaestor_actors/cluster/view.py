@@ -11,7 +11,7 @@ from quaestor_actors.cluster.peer import Changed, Event, Joined, LeaderChanged, 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.snapshot import PeerDocument
 
-_DEFAULT_REASON = "this process had lost its connection meanwhile"
+_DEFAULT_CHANGE_REASON = "this process had lost its connection meanwhile"
 """The reason that is given for changes for which the daemon has sent none."""
 
 
@@ -75,9 +75,11 @@ def diff_views(before: MembershipView, after: MembershipView, reasons: Mapping[s
         elif previous is not peer and with_leader_flag(previous, is_leader=peer.is_leader) != peer:
             events.append(Changed(peer))
     events += (
-        Left(peer, reasons.get(name, _DEFAULT_REASON)) for name, peer in before.peers.items() if name not in after.peers
+        Left(peer, reasons.get(name, _DEFAULT_CHANGE_REASON))
+        for name, peer in before.peers.items()
+        if name not in after.peers
     )
     old, new = before.leader, after.leader
     if (None if old is None else old.identifier) != (None if new is None else new.identifier):
-        events.append(LeaderChanged(old, new, why or _DEFAULT_REASON))
+        events.append(LeaderChanged(old, new, why or _DEFAULT_CHANGE_REASON))
     return events

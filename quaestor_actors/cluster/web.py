@@ -16,26 +16,26 @@ from quaestor_actors.cluster.peer import Peer
 
 RETRY_AFTER_S = 1
 
-Redirect = Callable[[Peer, str], str | None]
+RedirectUrlBuilder = Callable[[Peer, str], str | None]
 """A function that builds the redirect URL from the leader and the request's path and query.
 
 It returns None if the leader has no such URL.
 """
 
-Scope = Mapping[str, Any]
-Send = Callable[[dict[str, Any]], Awaitable[None]]
+AsgiScope = Mapping[str, Any]
+AsgiSend = Callable[[dict[str, Any]], Awaitable[None]]
 
-_DENIAL_EXTENSION = "websocket.http.response"
+_WEBSOCKET_DENIAL_EXTENSION = "websocket.http.response"
 """The name of the ASGI extension for refusing a websocket with a full HTTP response."""
 _PATH_SAFE_CHARACTERS = "/!$&'()*+,;=:@"
 """The characters besides letters and digits that a path may have unquoted, by RFC 3986."""
 _URL_SAFE_CHARACTERS = "".join(map(chr, range(0x21, 0x7F)))
-_ORIGIN = re.compile(r"\A[a-zA-Z][a-zA-Z0-9+.-]*://[^/]*")
+_URL_ORIGIN_PATTERN = re.compile(r"\A[a-zA-Z][a-zA-Z0-9+.-]*://[^/]*")
 """The pattern of a scheme and host at the start of a path.
 
 Some servers leave them there if a request names a whole URL (RFC 9112, 3.2.2).
 """
-_READ_BYTES = 65_536
+_BODY_CHUNK_BYTES = 65_536
 
 
 def LeaderOnly(  # noqa: N802 - it stands for one of two classes, as `app` needs
@@ -44,7 +44,7 @@ def LeaderOnly(  # noqa: N802 - it stands for one of two classes, as `app` needs
     *,
     paths: Sequence[str] = ("/",),
     address: str = "http",
-    redirect: Redirect | None = None,
+    redirect: RedirectUrlBuilder | None = None,
 ) -> Any:
     """Wrap a web application so that it serves the given paths only while this process leads.
 
@@ -103,7 +103,9 @@ class _HttpResponse:
 class _LeaderOnlyRule:
     """Decides for each request whether the application answers it, or it is redirected or refused."""
 
-    def __init__(self, cluster: BaseCluster, paths: Sequence[str], address: str, redirect: Redirect | None) -> None:
+    def __init__(
+        self, cluster: BaseCluster, paths: Sequence[str], address: str, redirect: RedirectUrlBuilder | None
+    ) -> None:
         self._cluster = cluster
         self._paths = PathPrefixes(paths)
         self._address = address
@@ -120,7 +122,7 @@ class _LeaderOnlyRule:
             target: returns the whole path and the query as the URL has them.
             scheme: `http`, `https`, `ws` or `wss`.
         """
-        if not self._is_for_leader(path, roots) or self._cluster.is_leader():
+        if not self._is_leader_only_path(path, roots) or self._cluster.is_leader():
             return None
         leader = find_other_leader(self._cluster)
         if leader is None:
@@ -133,13 +135,13 @@ class _LeaderOnlyRule:
         url = quote(url, safe=_URL_SAFE_CHARACTERS)
         return _HttpResponse(307, "Temporary Redirect", {"Location": url}, f"the leader is at {url}")
 
-    def _is_for_leader(self, path: str, roots: Sequence[str]) -> bool:
+    def _is_leader_only_path(self, path: str, roots: Sequence[str]) -> bool:
         """Return whether any web framework could route a request's path to a leader-only path.
 
         They differ, and the one behind this guard is unknown. Sending the leader an extra request is harmless, but a
         follower must never answer one of the leader's.
         """
-        for whole in (path, _parse_path(path)):
+        for whole in (path, _extract_url_path(path)):
             mounts = [root.rstrip("/") for root in roots if root.strip("/") and whole.startswith(root.rstrip("/"))]
             routes = [whole.removeprefix(mount) for mount in mounts]
             # Falcon routes by the whole path, and Starlette does if the mount ends within a segment.
@@ -163,7 +165,7 @@ class _LeaderOnlyRule:
         return f"{address.replace('http', 'ws', 1) if is_http else address}".rstrip("/") + target
 
 
-def _parse_path(path: str) -> str:
+def _extract_url_path(path: str) -> str:
     """Return the path part of a request target that may be a whole URL, as the Quart framework does."""
     try:
         return path if path.startswith("/") else urlparse(path).path
@@ -184,12 +186,12 @@ def _build_unavailable_response(text: str) -> _HttpResponse:
     return _HttpResponse(503, "Service Unavailable", {"Retry-After": str(RETRY_AFTER_S)}, text)
 
 
-def _quote_target(path: str, query: str) -> str:
+def _quote_path_and_query(path: str, query: str) -> str:
     """Return a path and a query, percent-encoded for a URL.
 
     Characters beyond ASCII stand for bytes, as servers read them.
     """
-    whole = _ORIGIN.sub("", path) + (f"?{query}" if query else "")
+    whole = _URL_ORIGIN_PATTERN.sub("", path) + (f"?{query}" if query else "")
     return quote(f"{'' if whole.startswith('/') else '/'}{whole}".encode("latin-1"), safe=_URL_SAFE_CHARACTERS)
 
 
@@ -201,7 +203,9 @@ class _WsgiMiddleware:
     def __call__(self, environ: dict[str, Any], start_response: Callable[..., Any]) -> Iterable[bytes]:
         # PEP 3333: each character stands for one byte of the decoded path. Bottle drops bytes that are no UTF-8.
         path = environ.get("PATH_INFO", "").encode("latin-1").decode(errors="ignore")
-        answer = self._rule.decide_response(path, (), lambda: _build_wsgi_target(environ), environ["wsgi.url_scheme"])
+        answer = self._rule.decide_response(
+            path, (), lambda: _build_wsgi_path_and_query(environ), environ["wsgi.url_scheme"]
+        )
         if answer is None:
             found: Iterable[bytes] = self._app(environ, start_response)
             return found
@@ -210,13 +214,13 @@ class _WsgiMiddleware:
         return [] if environ["REQUEST_METHOD"] == "HEAD" else [answer.body]
 
 
-def _build_wsgi_target(environ: Mapping[str, Any]) -> str:
+def _build_wsgi_path_and_query(environ: Mapping[str, Any]) -> str:
     """Return the path and the query of a request's URL."""
     decoded = f"{environ.get('SCRIPT_NAME', '')}{environ.get('PATH_INFO', '')}".encode("latin-1")
     # Most servers have the path as it came, too. The decoded one no longer distinguishes %2F from a slash.
     raw = str(environ.get("REQUEST_URI") or environ.get("RAW_URI") or "").partition("?")[0]
     path = raw if unquote_to_bytes(raw.encode("latin-1")) == decoded else quote(decoded, safe=_PATH_SAFE_CHARACTERS)
-    return _quote_target(path, environ.get("QUERY_STRING", ""))
+    return _quote_path_and_query(path, environ.get("QUERY_STRING", ""))
 
 
 def _drain_body(environ: Mapping[str, Any]) -> None:
@@ -227,7 +231,9 @@ def _drain_body(environ: Mapping[str, Any]) -> None:
     body, is_whole = environ["wsgi.input"], environ.get("wsgi.input_terminated", False)
     length = str(environ.get("CONTENT_LENGTH", ""))
     left = int(length) if length.isdecimal() else 0
-    while (is_whole or left > 0) and (part := body.read(_READ_BYTES if is_whole else min(left, _READ_BYTES))):
+    while (is_whole or left > 0) and (
+        part := body.read(_BODY_CHUNK_BYTES if is_whole else min(left, _BODY_CHUNK_BYTES))
+    ):
         left -= len(part)
 
 
@@ -235,29 +241,29 @@ class _AsgiMiddleware:
     def __init__(self, app: Any, rule: _LeaderOnlyRule) -> None:
         self._app = app
         self._rule = rule
-        self._root = getattr(app, "root_path", None)
+        self._root_path = getattr(app, "root_path", None)
 
-    async def __call__(self, scope: Scope, receive: Any, send: Send) -> None:
+    async def __call__(self, scope: AsgiScope, receive: Any, send: AsgiSend) -> None:
         kind, answer = scope["type"], None
         if kind in {"http", "websocket"}:
             scheme = scope.get("scheme") or ("http" if kind == "http" else "ws")
             # FastAPI replaces the server's mount with its own.
-            roots = [root for root in (scope.get("root_path"), self._root) if isinstance(root, str)]
-            answer = self._rule.decide_response(scope["path"], roots, lambda: _build_asgi_target(scope), scheme)
+            roots = [root for root in (scope.get("root_path"), self._root_path) if isinstance(root, str)]
+            answer = self._rule.decide_response(scope["path"], roots, lambda: _build_asgi_path_and_query(scope), scheme)
         if answer is None:
             await self._app(scope, receive, send)
-        elif kind == "websocket" and _DENIAL_EXTENSION not in (scope.get("extensions") or {}):
+        elif kind == "websocket" and _WEBSOCKET_DENIAL_EXTENSION not in (scope.get("extensions") or {}):
             # Before the connection is accepted, this becomes an answer with status 403.
             await send({"type": "websocket.close", "code": 1013, "reason": answer.text})
         else:
-            kind = "http.response" if kind == "http" else _DENIAL_EXTENSION
+            kind = "http.response" if kind == "http" else _WEBSOCKET_DENIAL_EXTENSION
             headers = [(name.lower().encode(), value.encode()) for name, value in answer.headers.items()]
             await send({"type": f"{kind}.start", "status": answer.status, "headers": headers})
             await send({"type": f"{kind}.body", "body": answer.body})
 
 
-def _build_asgi_target(scope: Scope) -> str:
+def _build_asgi_path_and_query(scope: AsgiScope) -> str:
     """Return the path and the query of a request's URL."""
     raw = scope.get("raw_path")
     path = quote(scope["path"], safe=_PATH_SAFE_CHARACTERS) if raw is None else raw.decode("latin-1")
-    return _quote_target(path, scope.get("query_string", b"").decode("latin-1"))
+    return _quote_path_and_query(path, scope.get("query_string", b"").decode("latin-1"))

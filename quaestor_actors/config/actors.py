@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from quaestor_actors.config.agent_hosts import resolve_host_names
 from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.messages import suggest_known_name
-from quaestor_actors.config.keys.plain_data import read_plain_data
+from quaestor_actors.config.keys.plain_data import read_json_value
 from quaestor_actors.config.keys.sections import read_entries, read_section
 from quaestor_actors.config.yaml.values import format_safe_excerpt
 from quaestor_actors.core.keys.cluster import ActorKeys
@@ -18,7 +18,7 @@ from quaestor_actors.core.restart import Intensity, RestartType
 from quaestor_actors.core.spec import ActorSpec
 from quaestor_actors.core.tree.user_actor_hosts import list_missing_capabilities, select_actor_hosts
 from quaestor_actors.util import running_code
-from quaestor_actors.util.directory_names import find_release, resolve_release_directory
+from quaestor_actors.util.directory_names import find_release_directory, resolve_release_directory
 from quaestor_actors.util.json_types import JsonObject
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
     from quaestor_actors.core.keys.cluster import ClusterKeys
 
-_IMPORT_TIMEOUT_S: Final = 10.0
+_CLASS_IMPORT_TIMEOUT_S: Final = 10.0
 """The seconds allowed for importing an actor's class. Imports should take far less."""
 
 
@@ -62,8 +62,8 @@ def read_actors(
         return ()
     taken = {agent_type.lower() for agent_type in agent_types}
     actors = []
-    for name, inner in read_entries(entry.node, None, report=report, path=entry.value_place.path).items():
-        section = read_section(inner.node, ActorKeys, report=report, place=inner.value_place)
+    for name, inner in read_entries(entry.value_node, None, report=report, path=entry.value_place.key_path).items():
+        section = read_section(inner.value_node, ActorKeys, report=report, place=inner.value_place)
         if name.lower() in taken:
             report.add_error(
                 inner.key_place, f"an agent already has the name {format_safe_excerpt(name)}; use another one"
@@ -84,16 +84,16 @@ def _read_actor(
     keys, before = section.keys, len(report.errors)
     if "class" not in section.entries.keys() | section.invalid_keys:
         report.add_error(
-            section.place.with_path(section.format_key_path("class")), "missing; write package.module:Class"
+            section.place.with_key_path(section.format_key_path("class")), "missing; write package.module:Class"
         )
-    _check_restarts(section, report)
+    _check_restart_keys(section, report)
     spec = build_spec(
         ActorSpec,
         keys,
         name=name,
         class_name=keys.class_name or "",
         folder=str(directory.absolute()),
-        release=find_release(directory, str(directory.absolute()), links=links),
+        release=find_release_directory(directory, str(directory.absolute()), links=links),
         settings=_read_actor_settings(section.entries.get("settings"), report)
         if "settings" not in section.invalid_keys
         else {},
@@ -101,13 +101,13 @@ def _read_actor(
         requires=tuple(dict.fromkeys(keys.requires)),
         intensity=None if keys.intensity is None else Intensity(limit=keys.intensity, period_s=keys.period_seconds),
     )
-    _check_requirements(spec, section, hosts, report)
+    _check_required_capabilities(spec, section, hosts, report)
     if len(report.errors) > before or section.invalid_keys or not _may_run_on_this_host(spec, hosts):
         return spec
-    return _with_class_requirements(spec, section, hosts, report)
+    return _with_class_capabilities(spec, section, hosts, report)
 
 
-def _check_restarts(section: ConfigSection[ActorKeys], report: ConfigReport) -> None:
+def _check_restart_keys(section: ConfigSection[ActorKeys], report: ConfigReport) -> None:
     if "periodSeconds" in section.entries and "intensity" not in section.entries.keys() | section.invalid_keys:
         report.add_error(
             section.locate_key("periodSeconds"), "needs intensity, the number of restarts within the period"
@@ -122,7 +122,7 @@ def _check_restarts(section: ConfigSection[ActorKeys], report: ConfigReport) -> 
 def _read_actor_hosts(
     section: ConfigSection[ActorKeys], hosts: ConfiguredHosts, report: ConfigReport
 ) -> tuple[str, ...]:
-    if not hosts.is_given:
+    if not hosts.has_hosts_key:
         for key in ("hosts", "requires"):
             if key in section.entries:
                 report.add_error(
@@ -136,11 +136,11 @@ def _read_actor_hosts(
     return resolve_host_names(section.entries["hosts"], section.keys.hosts, hosts, report)
 
 
-def _check_requirements(
+def _check_required_capabilities(
     spec: ActorSpec, section: ConfigSection[ActorKeys], hosts: ConfiguredHosts, report: ConfigReport
 ) -> None:
     """Report required capabilities that no host has, and an actor's hosts that miss one of them."""
-    if not hosts.is_complete or not hosts.specs or section.invalid_keys & {"hosts", "requires"}:
+    if not hosts.are_all_valid or not hosts.specs or section.invalid_keys & {"hosts", "requires"}:
         return
     entry = section.entries.get("requires")
     for at, capability in enumerate(section.keys.requires):
@@ -171,7 +171,7 @@ def _explain_unplaceable_actor(spec: ActorSpec, hosts: ConfiguredHosts) -> str:
 
 
 def _may_run_on_this_host(spec: ActorSpec, hosts: ConfiguredHosts) -> bool:
-    if not hosts.is_given:
+    if not hosts.has_hosts_key:
         return True
     return hosts.own_host is not None and hosts.own_host.name in select_actor_hosts(spec, hosts.specs)
 
@@ -179,7 +179,7 @@ def _may_run_on_this_host(spec: ActorSpec, hosts: ConfiguredHosts) -> bool:
 # The class of an actor
 
 
-def _with_class_requirements(
+def _with_class_capabilities(
     spec: ActorSpec, section: ConfigSection[ActorKeys], hosts: ConfiguredHosts, report: ConfigReport
 ) -> ActorSpec:
     """Return an actor's specification with the capabilities added that its class requires.
@@ -187,7 +187,7 @@ def _with_class_requirements(
     A class that cannot be used is reported.
     """
     place = section.locate_key("class")
-    own = _test_import_class(spec, place, report)
+    own = _import_class_in_subprocess(spec, place, report)
     if not hosts.specs:
         # Capabilities only choose between hosts.
         return spec
@@ -201,7 +201,7 @@ def _with_class_requirements(
     return spec
 
 
-def _test_import_class(spec: ActorSpec, place: PlaceInFile, report: ConfigReport) -> tuple[str, ...]:
+def _import_class_in_subprocess(spec: ActorSpec, place: PlaceInFile, report: ConfigReport) -> tuple[str, ...]:
     """Import an actor's class as a test, and return the capabilities that the class requires.
 
     The import runs in a separate process, because the class is the user's code.
@@ -219,11 +219,13 @@ def _test_import_class(spec: ActorSpec, place: PlaceInFile, report: ConfigReport
             input=json.dumps(request).encode(),
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,
-            timeout=_IMPORT_TIMEOUT_S,
+            timeout=_CLASS_IMPORT_TIMEOUT_S,
             check=False,
         )
     except subprocess.TimeoutExpired:
-        report.add_missing_prerequisite(place, f"{spec.class_name} takes longer than {_IMPORT_TIMEOUT_S:g} s to import")
+        report.add_missing_prerequisite(
+            place, f"{spec.class_name} takes longer than {_CLASS_IMPORT_TIMEOUT_S:g} s to import"
+        )
         return ()
     try:
         answer = json.loads(trial.stdout or b"")
@@ -240,5 +242,5 @@ def _test_import_class(spec: ActorSpec, place: PlaceInFile, report: ConfigReport
 def _read_actor_settings(entry: KeyEntry | None, report: ConfigReport) -> JsonObject:
     if entry is None:
         return {}
-    found = read_plain_data(entry.node, entry.value_place.path, report)
+    found = read_json_value(entry.value_node, entry.value_place.key_path, report)
     return found if isinstance(found, dict) else {}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from quaestor_actors.config.checks.registered_host import is_registered
+from quaestor_actors.config.checks.registered_host import belongs_in_registry
 from quaestor_actors.config.keys.entries import KeyEntry
 from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.sections import read_section
@@ -26,23 +26,24 @@ def assign_agents_to_hosts(
     """Return the agents with their hosts, process count and address resolved for this host."""
     agents = tuple(agents)
     types = {agent.agent_type for agent in agents}
-    if not hosts.is_given:
+    if not hosts.has_hosts_key:
         for agent in agents:
-            _check_single_host_keys(agent, report)
+            _reject_multi_host_keys(agent, report)
         return agents
     # An agent whose type is missing or wrong may be the etcd.
     has_etcd = bool(types & {KEY_VALUE_STORE, ""})
     return tuple(
         _apply_etcd_hosts(agent, hosts, report)
         if agent.agent_type == KEY_VALUE_STORE
-        else _with_own_address(
-            _apply_floating(_apply_pinned_hosts(agent, hosts, report), hosts, has_etcd=has_etcd, report=report), hosts
+        else _with_default_host_name(
+            _apply_floating_section(_apply_pinned_hosts(agent, hosts, report), hosts, has_etcd=has_etcd, report=report),
+            hosts,
         )
         for agent in agents
     )
 
 
-def _check_single_host_keys(agent: AgentSection, report: ConfigReport) -> None:
+def _reject_multi_host_keys(agent: AgentSection, report: ConfigReport) -> None:
     section = agent.section
     is_nearly_etcd = agent.agent_type.lower() == KEY_VALUE_STORE.lower()
     # `keyvaluestore` is an error in the type. Its `hosts` are right.
@@ -75,7 +76,7 @@ def resolve_host_names(
     for at, name in enumerate(names):
         host = hosts.find_host(name)
         if host is None:
-            if hosts.is_complete:
+            if hosts.are_all_valid:
                 report.add_error(entry.locate_item(at), hosts.describe_unknown_host(name))
         elif host.name in known:
             report.add_error(entry.locate_item(at), f"{host.name} is named twice; remove one")
@@ -84,7 +85,7 @@ def resolve_host_names(
     return tuple(known)
 
 
-def _apply_floating(
+def _apply_floating_section(
     agent: AgentSection, hosts: ConfiguredHosts, *, has_etcd: bool, report: ConfigReport
 ) -> AgentSection:
     section = agent.section
@@ -112,7 +113,7 @@ def _apply_floating(
             "needs etcd, which assigns floating members to hosts; set etcd: true in clusterConfig, or use hosts instead"
         )
         report.add_error(entry.key_place, message)
-    inner = read_section(entry.node, FloatingKeys, report=report, place=entry.value_place)
+    inner = read_section(entry.value_node, FloatingKeys, report=report, place=entry.value_place)
     prefer: tuple[str, ...] = ()
     if "prefer" in inner.entries:
         prefer = resolve_host_names(inner.entries["prefer"], inner.keys.prefer, hosts, report)
@@ -125,14 +126,14 @@ def _apply_floating(
     return replace(agent, section=replace(section, keys=keys, invalid_keys=broken), floating_spec=floating)
 
 
-def _with_own_address(agent: AgentSection, hosts: ConfiguredHosts) -> AgentSection:
+def _with_default_host_name(agent: AgentSection, hosts: ConfiguredHosts) -> AgentSection:
     """Return the agent with this host's address as its `hostName`, if it has none and needs one.
 
     An agent needs one if other hosts must find it.
     """
     section = agent.section
     is_own_given = "hostName" in section.entries.keys() | section.invalid_keys
-    if hosts.own_host is None or is_own_given or not (is_registered(agent) or agent.is_builtin_balancer):
+    if hosts.own_host is None or is_own_given or not (belongs_in_registry(agent) or agent.is_builtin_balancer):
         return agent
     return replace(agent, section=replace(section, keys=section.keys.with_values(host_name=hosts.own_host.address)))
 
@@ -153,7 +154,7 @@ def _apply_etcd_hosts(agent: AgentSection, hosts: ConfiguredHosts, report: Confi
             message = (
                 "each host would have a separate etcd; name the hosts that run it in hosts, or set processCount: 0"
             )
-            report.add_error(agent.type_place, message)
+            report.add_error(agent.type_place_in_file, message)
         return replace(agent, runs_on_this_host=hosts.own_host is not None)
     by_address = {host.address: host for host in hosts.specs}
     addresses, names = [], []
@@ -162,7 +163,7 @@ def _apply_etcd_hosts(agent: AgentSection, hosts: ConfiguredHosts, report: Confi
         addresses.append(written if host is None else host.address)
         if host is not None:
             names.append(host.name)
-        elif is_managed and hosts.is_complete:
+        elif is_managed and hosts.are_all_valid:
             report.add_error(section.entries["hosts"].locate_item(at), hosts.describe_unknown_host(written))
     is_here = hosts.own_host is not None and (not is_managed or hosts.own_host.name in names)
     count = keys.process_count if is_here else 0

@@ -28,12 +28,12 @@ from quaestor_actors.core.spec import (
 )
 from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
-from quaestor_actors.util.directory_names import find_release, substitute_link_targets
+from quaestor_actors.util.directory_names import find_release_directory, substitute_link_targets
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from quaestor_actors.config.checks.process import MemberProgram
+    from quaestor_actors.config.checks.process import MemberExecutable
     from quaestor_actors.config.keys.agents import AgentSection
     from quaestor_actors.core.keys.agent import AgentKeys
 
@@ -43,7 +43,7 @@ def build_agent_spec(
     *,
     process_count: int,
     environ: Mapping[str, str],
-    executable: MemberProgram | None = None,
+    executable: MemberExecutable | None = None,
     working_directory: str | None = None,
     depends_on: tuple[tuple[str, Condition], ...] = (),
     tls: ClientTls | None = None,
@@ -130,7 +130,7 @@ def with_release(spec: AgentSpec, directory: Path, links: Mapping[str, str], *, 
         return spec
     # A new release does not concern etcd: it keeps its data, and reads changed certificates by itself.
     files = () if spec.agent_type == KEY_VALUE_STORE else _list_argument_files(spec, directory, links)
-    release = find_release(
+    release = find_release_directory(
         directory, spec.executable, spec.working_directory, *files, str(directory) if is_one_off else None, links=links
     )
     return replace(spec, release=release, links=() if release is None else tuple(links.items()))

@@ -6,17 +6,17 @@ import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from quaestor_actors.config.checks.certificate import check_certificate
+from quaestor_actors.config.checks.certificate import check_server_certificate
 from quaestor_actors.config.checks.ports import PortClaim
-from quaestor_actors.config.checks.private_file import FileRequirement, read_private_file
+from quaestor_actors.config.checks.private_file import ToleratedFileFailure, read_private_file
 from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.sections import ConfigSection
 from quaestor_actors.config.server import read_server_section
-from quaestor_actors.core.access.api_access import find_unknown_agents
+from quaestor_actors.core.access.api_access import describe_unknown_token_agents
 from quaestor_actors.core.keys.cluster import ApiKeys, ClusterKeys
 from quaestor_actors.core.spec import ApiSpec
 from quaestor_actors.util.paths import make_absolute
-from quaestor_actors.util.secret_file import PRIVATE_RULES
+from quaestor_actors.util.secret_file import PRIVATE_FILE_RULES
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport
 
 
-def read_api(
+def read_api_section(
     cluster: ConfigSection[ClusterKeys], *, names: Sequence[str], directory: Path, report: ConfigReport
 ) -> tuple[ApiSpec | None, tuple[PortClaim, ...]]:
     """Return the HTTP API's specification and the port that it needs, and report errors in `api`.
@@ -39,7 +39,7 @@ def read_api(
     if section is None or section.keys.port is None:
         return None, ()
     keys = section.keys
-    certificate, key = check_certificate(section, directory=directory, report=report)
+    certificate, key = check_server_certificate(section, directory=directory, report=report)
     spec = build_spec(
         ApiSpec,
         keys,
@@ -48,7 +48,9 @@ def read_api(
         private_key_file=key,
         tokens_file=_check_tokens_file(section, names, directory, report),
     )
-    return spec, (PortClaim(owner="the API", host_name=keys.host, port=spec.port, place=section.locate_key("port")),)
+    return spec, (
+        PortClaim(program_label="the API", host_name=keys.host, port=spec.port, place=section.locate_key("port")),
+    )
 
 
 def _check_tokens_file(
@@ -63,12 +65,12 @@ def _check_tokens_file(
     path, place = make_absolute(directory / section.keys.tokens_file), section.locate_key("tokensFile")
     to_make = f'make one with: (umask 077; echo "deploy-bot operate $(openssl rand -hex 32)" > {shlex.quote(path)})'
     file = read_private_file(
-        path, PRIVATE_RULES, FileRequirement.MAY_NOT_ANSWER, creation_hint=to_make, place=place, report=report
+        path, PRIVATE_FILE_RULES, ToleratedFileFailure.MAY_NOT_ANSWER, creation_hint=to_make, place=place, report=report
     )
     if file is not None:
         try:
             # An error would refuse every change that removes an agent, and the next launch.
-            for message in find_unknown_agents(file.content, names):
+            for message in describe_unknown_token_agents(file.content, names):
                 report.warn(place, f"{path}: {message}")
         except ValueError as error:
             report.add_error(place, f"{path}: {error}")

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from quaestor_actors.config.agent_spec import build_agent_spec
-from quaestor_actors.config.checks.certificate import check_ca_file, check_certificate, check_client_tls
+from quaestor_actors.config.checks.certificate import check_ca_file, check_client_tls, check_server_certificate
 from quaestor_actors.config.checks.ports import (
     PortClaim,
     check_port_conflicts,
@@ -17,22 +17,22 @@ from quaestor_actors.config.checks.ports import (
     normalize_host_name,
 )
 from quaestor_actors.config.digest import compute_config_digest
-from quaestor_actors.config.discovery import read_dns, read_xds
+from quaestor_actors.config.discovery import read_dns_section, read_xds_section
 from quaestor_actors.config.files import ArchivedConfigFiles, ConfigFiles
 from quaestor_actors.config.keys.agents import AgentSection, read_agents
 from quaestor_actors.config.keys.filling import build_spec
-from quaestor_actors.config.keys.original_project import translate_original_keys
+from quaestor_actors.config.keys.original_project import translate_legacy_keys
 from quaestor_actors.config.keys.sections import ConfigSection, read_entries, read_section
-from quaestor_actors.config.loaded import LoadedCluster
-from quaestor_actors.config.metrics import read_metrics
-from quaestor_actors.config.services import read_services, warn_of_unknown_services
+from quaestor_actors.config.loaded import LoadedClusterConfig
+from quaestor_actors.config.metrics import read_metrics_section
+from quaestor_actors.config.services import read_services_section, warn_of_unknown_services
 from quaestor_actors.config.store import (
     ETCD_CLIENT_KEYS,
     ETCD_MEMBER_KEYS,
-    build_store_spec,
+    build_etcd_store_spec,
     check_etcd_hosts,
-    check_store_keys,
-    list_external_addresses,
+    list_external_etcd_addresses,
+    reject_misplaced_etcd_keys,
 )
 from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile, locate_node
 from quaestor_actors.config.yaml.values import is_null
@@ -57,7 +57,7 @@ if TYPE_CHECKING:
 
     from quaestor_actors.core.configuration import Configuration
 
-_SERVICE_KEYS = frozenset(
+_SERVICE_LOCATION_KEYS = frozenset(
     {
         "agentType",
         "processCount",
@@ -112,14 +112,14 @@ class BalancerFile:
     """The keys of `loadBalancerConfig` whose values are invalid."""
     spec: BalancerSpec
     """The balancer's specification, with the default for every key that has an error."""
-    worker_claims: tuple[PortClaim, ...]
+    worker_port_claims: tuple[PortClaim, ...]
     """The host names and ports that the file's `Worker` agents listen on."""
     stores: tuple[tuple[PlaceInFile, StoreSpec], ...]
     """The etcd clusters that may hold the registry, each with its position in the file, in file order."""
     metrics: MetricsSpec | None
     """The metrics settings. Only a balancer that runs alone uses them."""
-    metrics_place: PlaceInFile
-    service_places: Mapping[str, PlaceInFile]
+    metrics_place_in_file: PlaceInFile
+    service_places_in_file: Mapping[str, PlaceInFile]
     """The position in the file of each service name under `services`."""
     agents: tuple[AgentSection, ...]
 
@@ -131,26 +131,28 @@ def read_balancer_file(
 
     A file with errors is read as far as possible.
     """
-    root = files.load_resolved_document(file, report, environ=environ)
+    root = files.load_expanded_document(file, report, environ=environ)
     if root is None:
         return None
-    root = translate_original_keys(root, report, starts_agents=False)
+    root = translate_legacy_keys(root, report, starts_agents=False)
     entries = read_entries(root, ("loadBalancerConfig", "agents", "clusterConfig"), report=report, path="")
-    entries = {key: entry for key, entry in entries.items() if not is_null(entry.node)}
+    entries = {key: entry for key, entry in entries.items() if not is_null(entry.value_node)}
     agents = read_agents(entries.get("agents"), report)
     is_cluster_file = "clusterConfig" in entries
     if is_cluster_file:
         agents = tuple(agent for agent in agents if agent.agent_type in {"", WORKER, KEY_VALUE_STORE})
     for agent in agents:
-        _check_agent(agent, report, is_cluster_file=is_cluster_file)
+        _check_external_agent(agent, report, is_cluster_file=is_cluster_file)
     config = entries.get("loadBalancerConfig")
     place = locate_node(root, "loadBalancerConfig") if config is None else config.value_place
-    node = None if config is None else config.node
+    node = None if config is None else config.value_node
     section = read_section(node, LoadBalancerKeys, report=report, place=place)
-    return read_balancer(section, agents=agents, directory=files.stable_directory, report=report, environ=environ)
+    return read_balancer_section(
+        section, agents=agents, directory=files.stable_directory, report=report, environ=environ
+    )
 
 
-def read_balancer(
+def read_balancer_section(
     section: ConfigSection[LoadBalancerKeys],
     *,
     agents: tuple[AgentSection, ...],
@@ -167,15 +169,15 @@ def read_balancer(
         report: collects the errors.
         environ: the environment of this process.
     """
-    certificate, key = check_certificate(section, directory=directory, report=report)
+    certificate, key = check_server_certificate(section, directory=directory, report=report)
     ca_file = check_ca_file(section, section.keys.ca_certificate_file, directory=directory, report=report)
     _check_mutual_tls(section, report)
-    _check_ranking(section, report)
-    metrics, claims_of_metrics = read_metrics(section, report)
-    xds, claims_of_xds = read_xds(section, report)
-    dns, claims_of_dns = read_dns(section, report)
-    _check_ports(section, agents, report, (*claims_of_metrics, *claims_of_xds, *claims_of_dns))
-    services, service_places = read_services(section, report)
+    _check_ranking_plugin(section, report)
+    metrics, claims_of_metrics = read_metrics_section(section, report)
+    xds, claims_of_xds = read_xds_section(section, report)
+    dns, claims_of_dns = read_dns_section(section, report)
+    _check_balancer_port_conflicts(section, agents, report, (*claims_of_metrics, *claims_of_xds, *claims_of_dns))
+    services, service_places = read_services_section(section, report)
     spec = build_spec(
         BalancerSpec,
         section.keys,
@@ -186,7 +188,7 @@ def read_balancer(
         dns=dns,
         services=services,
         agents=tuple(
-            _build_service_spec(
+            _build_external_agent_spec(
                 agent,
                 tls=check_client_tls(agent, default_ca_file=ca_file, directory=directory, report=report),
                 environ=environ,
@@ -198,16 +200,16 @@ def read_balancer(
         given_keys=frozenset(section.entries),
         invalid_keys=section.invalid_keys,
         spec=spec,
-        worker_claims=tuple(list_port_claims(agent for agent in agents if agent.agent_type == WORKER)),
-        stores=_build_store_specs(agents, spec, directory=directory, environ=environ, report=report),
+        worker_port_claims=tuple(list_port_claims(agent for agent in agents if agent.agent_type == WORKER)),
+        stores=_build_etcd_store_specs(agents, spec, directory=directory, environ=environ, report=report),
         metrics=metrics,
-        metrics_place=section.locate_key("metrics"),
-        service_places=service_places,
+        metrics_place_in_file=section.locate_key("metrics"),
+        service_places_in_file=service_places,
         agents=agents,
     )
 
 
-def _build_store_specs(
+def _build_etcd_store_specs(
     agents: tuple[AgentSection, ...],
     spec: BalancerSpec,
     *,
@@ -217,9 +219,14 @@ def _build_store_specs(
 ) -> tuple[tuple[PlaceInFile, StoreSpec], ...]:
     return tuple(
         (
-            agent.type_place,
-            build_store_spec(
-                agent, list_external_addresses(agent), tls=read.tls, directory=directory, environ=environ, report=report
+            agent.type_place_in_file,
+            build_etcd_store_spec(
+                agent,
+                list_external_etcd_addresses(agent),
+                tls=read.tls,
+                directory=directory,
+                environ=environ,
+                report=report,
             ),
         )
         for agent, read in zip(agents, spec.agents, strict=True)
@@ -232,7 +239,7 @@ def warn_of_unknown_workers(
 ) -> None:
     """Warn of `Worker` agents in the balancer's file that the cluster does not run."""
     known = {(own.port, normalize_host_name(own.host_name)) for own in managed_claims}
-    for worker in () if file is None else file.worker_claims:
+    for worker in () if file is None else file.worker_port_claims:
         is_known = (worker.port, normalize_host_name(worker.host_name)) in known
         if not is_known and worker.place is not None:
             address = join_address(worker.host_name, worker.port)
@@ -249,7 +256,7 @@ def _check_mutual_tls(section: ConfigSection[LoadBalancerKeys], report: ConfigRe
         report.warn(section.locate_key("enforceMutualTls"), message)
 
 
-def _check_ranking(section: ConfigSection[LoadBalancerKeys], report: ConfigReport) -> None:
+def _check_ranking_plugin(section: ConfigSection[LoadBalancerKeys], report: ConfigReport) -> None:
     """Test the user's ranking plugin in a separate process, and report if it fails.
 
     The process is separate because it runs the user's code.
@@ -288,7 +295,7 @@ def _check_ranking(section: ConfigSection[LoadBalancerKeys], report: ConfigRepor
         report.add_error(place, why)
 
 
-def _check_agent(agent: AgentSection, report: ConfigReport, *, is_cluster_file: bool) -> None:
+def _check_external_agent(agent: AgentSection, report: ConfigReport, *, is_cluster_file: bool) -> None:
     """Report the errors of an agent in the balancer's file, and warn of keys without effect.
 
     With `is_cluster_file`, a cluster shares the file and may use the other keys.
@@ -296,7 +303,7 @@ def _check_agent(agent: AgentSection, report: ConfigReport, *, is_cluster_file: 
     section = agent.section
     if "processCount" in section.entries:
         check_port_count(agent, report)
-    check_store_keys(agent, report)
+    reject_misplaced_etcd_keys(agent, report)
     match agent.agent_type:
         case "":
             return
@@ -309,14 +316,14 @@ def _check_agent(agent: AgentSection, report: ConfigReport, *, is_cluster_file: 
             check_etcd_hosts(agent, report)
         case _:
             message = f"has no effect here; the balancer only uses {WORKER} and {KEY_VALUE_STORE} agents"
-            report.warn(agent.type_place, message)
-    used = _SERVICE_KEYS if agent.agent_type == KEY_VALUE_STORE else _SERVICE_KEYS | ETCD_MEMBER_KEYS
+            report.warn(agent.type_place_in_file, message)
+    used = _SERVICE_LOCATION_KEYS if agent.agent_type == KEY_VALUE_STORE else _SERVICE_LOCATION_KEYS | ETCD_MEMBER_KEYS
     for key in () if is_cluster_file else section.entries.keys() - used:
         why = "always checks services by gRPC" if key in _PROBE_KEYS else "starts no process"
         report.warn(section.entries[key].key_place, f"has no effect here; the balancer {why}")
 
 
-def _check_ports(
+def _check_balancer_port_conflicts(
     section: ConfigSection[LoadBalancerKeys],
     agents: tuple[AgentSection, ...],
     report: ConfigReport,
@@ -325,20 +332,22 @@ def _check_ports(
     own = []
     if "port" not in section.invalid_keys:
         keys = section.keys
-        own = [PortClaim(owner="the load balancer", host_name=keys.host_name, port=keys.port, place=section.place)]
+        own = [
+            PortClaim(program_label="the load balancer", host_name=keys.host_name, port=keys.port, place=section.place)
+        ]
     # With `hosts` the ports belong to those hosts.
     here = (agent for agent in agents if not agent.section.keys.hosts)
     check_port_conflicts([*own, *others, *list_port_claims(here)], report=report, is_same_interface=is_same_host)
 
 
-def _build_service_spec(agent: AgentSection, *, tls: ClientTls, environ: Mapping[str, str]) -> AgentSpec:
+def _build_external_agent_spec(agent: AgentSection, *, tls: ClientTls, environ: Mapping[str, str]) -> AgentSpec:
     count = len(agent.section.keys.ports)
     return build_agent_spec(agent, process_count=count, environ=environ, tls=tls)
 
 
-def load_balancer(
+def load_standalone_balancer(
     directory: Path, *, environ: Mapping[str, str], is_tolerant: bool = False, previous: Configuration | None = None
-) -> LoadedCluster:
+) -> LoadedClusterConfig:
     """Load the configuration of a standalone balancer, which serves external services only.
 
     The result is a cluster without members.
@@ -353,14 +362,14 @@ def load_balancer(
         ConfigError: with all errors, in file order.
     """
     files = ConfigFiles(directory) if previous is None else ArchivedConfigFiles(previous)
-    file = files.find_leading_file(LOAD_BALANCER_FILE)
+    file = files.find_main_file(LOAD_BALANCER_FILE)
     report = ConfigReport(file=str(file), is_tolerant=is_tolerant)
     files.warn_of_unread_files(file, LOAD_BALANCER_FILE, report)
     balancer = read_balancer_file(file, files, report=report, environ=environ)
     if report.errors or balancer is None:
         raise ConfigError(report.list_sorted_errors())
     named = (agent for agent in balancer.agents if agent.agent_type == WORKER)
-    warn_of_unknown_services(balancer.service_places, named, report, has_etcd=bool(balancer.stores))
+    warn_of_unknown_services(balancer.service_places_in_file, named, report, has_etcd=bool(balancer.stores))
     workers = (agent for agent in balancer.spec.agents if agent.agent_type == WORKER)
     spec = ClusterSpec(
         name=f"loadbalancer-{balancer.spec.port}",
@@ -372,8 +381,8 @@ def load_balancer(
     )
     if not spec.static_agents and not spec.stores:
         message = f"no {WORKER} agent is registered, so only services that register themselves are balanced"
-        report.warn(PlaceInFile(line=1, column=1, path="agents"), message)
-    return LoadedCluster(
+        report.warn(PlaceInFile(line=1, column=1, key_path="agents"), message)
+    return LoadedClusterConfig(
         spec=spec,
         files=(file,),
         configuration=files.build_configuration(spec.digest),

@@ -12,14 +12,19 @@ import yaml
 from quaestor_actors.config.actors import read_actors
 from quaestor_actors.config.agent_hosts import assign_agents_to_hosts
 from quaestor_actors.config.agent_spec import build_agent_spec, with_release
-from quaestor_actors.config.api import read_api
-from quaestor_actors.config.balancer import BalancerFile, read_balancer, read_balancer_file, warn_of_unknown_workers
+from quaestor_actors.config.api import read_api_section
+from quaestor_actors.config.balancer import (
+    BalancerFile,
+    read_balancer_file,
+    read_balancer_section,
+    warn_of_unknown_workers,
+)
 from quaestor_actors.config.checks.certificate import check_ca_file, check_client_tls
 from quaestor_actors.config.checks.cookie_file import check_cookie_file
 from quaestor_actors.config.checks.dependencies import check_dependencies
 from quaestor_actors.config.checks.etcd_certificates import check_etcd_certificates
-from quaestor_actors.config.checks.job import check_job, check_job_count
-from quaestor_actors.config.checks.open_etcd import warn_of_open_etcd
+from quaestor_actors.config.checks.job import check_job_count, check_job_keys
+from quaestor_actors.config.checks.open_etcd import warn_of_exposed_etcd
 from quaestor_actors.config.checks.ports import (
     PortClaim,
     check_port_conflicts,
@@ -27,7 +32,7 @@ from quaestor_actors.config.checks.ports import (
     list_port_claims,
     may_be_same_interface,
 )
-from quaestor_actors.config.checks.probing import check_probe, warn_of_invalid_health_switch
+from quaestor_actors.config.checks.probing import check_probe_keys, warn_of_invalid_assume_healthy
 from quaestor_actors.config.checks.process import (
     check_executable,
     check_rlimits,
@@ -36,31 +41,35 @@ from quaestor_actors.config.checks.process import (
     locate_cgroup_limit_keys,
     warn_of_windows_paths,
 )
-from quaestor_actors.config.checks.registered_host import choose_registered_host, warn_of_loopback
-from quaestor_actors.config.checks.supervision import check_auto_shutdown, check_supervision
+from quaestor_actors.config.checks.registered_host import choose_registered_host, warn_of_loopback_registration
+from quaestor_actors.config.checks.supervision import check_auto_shutdown, check_restart_keys
 from quaestor_actors.config.digest import compute_config_digest
-from quaestor_actors.config.env_files import EnvFiles
+from quaestor_actors.config.env_files import EnvFileReader
 from quaestor_actors.config.etcd_data import EtcdDataLocator
 from quaestor_actors.config.files import ArchivedConfigFiles, ConfigFiles
 from quaestor_actors.config.hosts import ConfiguredHosts, read_hosts
 from quaestor_actors.config.includes import IncludedFile, read_includes
 from quaestor_actors.config.keys.agents import AgentSection, check_unique_agent_types, read_agents
-from quaestor_actors.config.keys.defaults import read_defaults
+from quaestor_actors.config.keys.defaults import read_agent_defaults
 from quaestor_actors.config.keys.entries import KeyEntry
 from quaestor_actors.config.keys.filling import build_spec
-from quaestor_actors.config.keys.original_project import translate_original_keys
+from quaestor_actors.config.keys.original_project import translate_legacy_keys
 from quaestor_actors.config.keys.sections import ConfigSection, read_entries, read_section
-from quaestor_actors.config.loaded import LoadedCluster
-from quaestor_actors.config.managed_etcd import EtcdAgent, read_etcd_agent, with_derived_arguments
-from quaestor_actors.config.metrics import read_metrics
-from quaestor_actors.config.notify import read_notify
-from quaestor_actors.config.own_etcd import with_own_etcd
+from quaestor_actors.config.loaded import LoadedClusterConfig
+from quaestor_actors.config.managed_etcd import EtcdAgentConfig, read_etcd_agent, with_generated_etcd_arguments
+from quaestor_actors.config.metrics import read_metrics_section
+from quaestor_actors.config.notify import read_notify_section
+from quaestor_actors.config.own_etcd import with_implied_etcd_agent
 from quaestor_actors.config.services import warn_of_unknown_services
-from quaestor_actors.config.step_digest import compute_step_digest
-from quaestor_actors.config.store import build_store_spec, check_store_keys, warn_of_other_stores
+from quaestor_actors.config.step_digest import compute_one_off_step_digest
+from quaestor_actors.config.store import (
+    build_etcd_store_spec,
+    reject_misplaced_etcd_keys,
+    warn_of_unused_etcd_addresses,
+)
 from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile, locate_node
 from quaestor_actors.config.yaml.values import is_null
-from quaestor_actors.core.agent.known_programs import describe_successor_risk
+from quaestor_actors.core.agent.known_programs import describe_second_process_risk
 from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE
 from quaestor_actors.core.keys.balancer import LoadBalancerKeys
 from quaestor_actors.core.keys.cluster import ClusterKeys
@@ -82,7 +91,7 @@ if TYPE_CHECKING:
 
     from quaestor_actors.core.configuration import Configuration
 
-_BALANCER_AGENT_KEYS = frozenset(
+_BUILTIN_BALANCER_AGENT_KEYS = frozenset(
     {
         "agentType",
         "processCount",
@@ -115,11 +124,11 @@ class _ClusterLoadContext:
     """The absolute path of the default CA certificate file, for agents that name none."""
     directory: Path
     """The directory against which relative paths in the configuration are resolved."""
-    links: Mapping[str, str]
+    symlink_targets: Mapping[str, str]
     """The target of each symbolic link in the path of the configuration directory."""
     environ: Mapping[str, str]
     """The environment of this process."""
-    env_files: EnvFiles
+    env_files: EnvFileReader
     report: ConfigReport
 
 
@@ -145,7 +154,7 @@ def load_cluster(
     is_tolerant: bool = False,
     previous: Configuration | None = None,
     find_in_force: Callable[[str], Configuration | None] | None = None,
-) -> LoadedCluster:
+) -> LoadedClusterConfig:
     """Load a cluster's configuration for one host, including the file of the built-in balancer.
 
     The balancer's file is read if the cluster has a `LoadBalancer` agent without an executable.
@@ -164,58 +173,63 @@ def load_cluster(
         ConfigError: with all errors of both files, in file order.
     """
     files = ConfigFiles(directory) if previous is None else ArchivedConfigFiles(previous)
-    file, config_directory = files.find_leading_file(CLUSTER_FILE), files.stable_directory
+    file, config_directory = files.find_main_file(CLUSTER_FILE), files.stable_directory
     report = ConfigReport(file=str(file), is_tolerant=is_tolerant)
     files.warn_of_unread_files(file, CLUSTER_FILE, report)
-    warn_of_invalid_health_switch(environ, PlaceInFile(), report)
-    root = files.load_resolved_document(file, report, environ=environ)
+    warn_of_invalid_assume_healthy(environ, PlaceInFile(), report)
+    root = files.load_expanded_document(file, report, environ=environ)
     if root is None:
         raise ConfigError(report.list_sorted_errors(), configuration=files.build_configuration(""))
-    root = translate_original_keys(root, report, starts_agents=True)
+    root = translate_legacy_keys(root, report, starts_agents=True)
     entries = _read_top_level_entries(root, report)
     section = _read_cluster_section(root, entries.get("clusterConfig"), report)
     if find_in_force is not None and section.keys.name:
-        files.find_in_force = partial(find_in_force, section.keys.name)
+        files.find_configuration_in_force = partial(find_in_force, section.keys.name)
     context = _ClusterLoadContext(
         cluster=section.keys.name or "",
         hosts=read_hosts(section, chosen_host=host, report=report),
         ca_file=check_ca_file(section, section.keys.ca_certificate_file, directory=config_directory, report=report),
         directory=config_directory,
-        links=files.links,
+        symlink_targets=files.symlink_targets,
         environ=environ,
-        env_files=EnvFiles(files, report),
+        env_files=EnvFileReader(files, report),
         report=report,
     )
     included = read_includes(entries.get("include"), files, environ=environ, report=report)
-    agents = with_own_etcd(_read_all_agents(entries, included, report), section, context.hosts, report)
+    agents = with_implied_etcd_agent(_read_all_agents(entries, included, report), section, context.hosts, report)
     agents = assign_agents_to_hosts(agents, context.hosts, report)
     types = [agent.agent_type for agent in agents]
     actors = read_actors(
-        section, context.hosts, agent_types=types, directory=config_directory, links=files.links, report=report
+        section,
+        context.hosts,
+        agent_types=types,
+        directory=config_directory,
+        links=files.symlink_targets,
+        report=report,
     )
-    etcd = _read_etcd(agents, context)
+    etcd = _read_etcd_config(agents, context)
     balancer = _read_builtin_balancer(agents, entries.get("loadBalancerConfig"), files, context)
-    metrics, claims_of_metrics = read_metrics(section, report)
+    metrics, claims_of_metrics = read_metrics_section(section, report)
     names = [*types, *(actor.name for actor in actors)]
-    api, claims_of_api = read_api(section, names=names, directory=config_directory, report=report)
-    notify = read_notify(
+    api, claims_of_api = read_api_section(section, names=names, directory=config_directory, report=report)
+    notify = read_notify_section(
         section,
         subjects=names,
         directory=config_directory,
-        links=files.links,
+        links=files.symlink_targets,
         search_path=environ.get("PATH", os.defpath),
         report=report,
     )
-    _check_ports(agents, etcd, balancer, context, (*claims_of_metrics, *claims_of_api))
+    _check_cluster_port_conflicts(agents, etcd, balancer, context, (*claims_of_metrics, *claims_of_api))
     check_auto_shutdown(section, agents, report)
     specs = _build_agent_specs(agents, etcd, context)
-    stores = _build_store_specs(etcd, specs, balancer, context)
+    stores = _build_etcd_store_specs(etcd, specs, balancer, context)
     here = [agent for agent in agents if agent.runs_on_this_host]
-    warn_of_loopback(here, own_host=_find_own_etcd_host(etcd, context.hosts), stores=stores, report=report)
+    warn_of_loopback_registration(here, own_host=_find_own_etcd_host(etcd, context.hosts), stores=stores, report=report)
     spec = _build_cluster_spec(
         section, specs, balancer.spec if balancer and balancer.agent.runs_on_this_host else None, stores
     )
-    warn_of_open_etcd(spec, agents, environ, report)
+    warn_of_exposed_etcd(spec, agents, environ, report)
     read_files, reports = [file], [report]
     if balancer is not None:
         read_files += [balancer.file] if files.has_file(balancer.file) else []
@@ -232,7 +246,7 @@ def load_cluster(
     if errors := [error for each in reports for error in each.list_sorted_errors()]:
         incomplete_spec = replace(spec, lacks=tuple(error.message for error in errors))
         raise ConfigError(tuple(errors), incomplete_spec, configuration)
-    return LoadedCluster(
+    return LoadedClusterConfig(
         spec=spec,
         files=tuple(read_files),
         configuration=configuration,
@@ -248,11 +262,11 @@ def _compute_files_digest(files: ConfigFiles, read_files: list[Path]) -> str:
     """
     root, *others = (files.raw_documents[file] for file in read_files)
     # The errors of this file are in the report already.
-    leading = None if root is None else translate_original_keys(root, ConfigReport(file=""), starts_agents=True)
+    leading = None if root is None else translate_legacy_keys(root, ConfigReport(file=""), starts_agents=True)
     return compute_config_digest(filter(None, (leading, *others)))
 
 
-def _read_etcd(agents: tuple[AgentSection, ...], context: _ClusterLoadContext) -> EtcdAgent | None:
+def _read_etcd_config(agents: tuple[AgentSection, ...], context: _ClusterLoadContext) -> EtcdAgentConfig | None:
     agent = next((agent for agent in agents if agent.agent_type == KEY_VALUE_STORE), None)
     if agent is None:
         return None
@@ -274,7 +288,7 @@ def _read_builtin_balancer(
     agent = next((agent for agent in agents if agent.is_builtin_balancer), None)
     if agent is None:
         return None
-    file = files.find_second_file(LOAD_BALANCER_FILE)
+    file = files.find_secondary_file(LOAD_BALANCER_FILE)
     report = ConfigReport(file=str(file), is_tolerant=context.report.is_tolerant)
     files.warn_of_unread_files(file, LOAD_BALANCER_FILE, report)
     contents = _read_balancer_config(file, files, config, agents, context, report)
@@ -309,25 +323,27 @@ def _read_balancer_config(
             context.report.warn(config.key_place, f"has no effect beside {file.name}; remove one of them")
     elif config is not None:
         report = context.report
-        section = read_section(config.node, LoadBalancerKeys, report=report, place=config.value_place)
-        read = read_balancer(section, agents=(), directory=context.directory, report=report, environ=context.environ)
+        section = read_section(config.value_node, LoadBalancerKeys, report=report, place=config.value_place)
+        read = read_balancer_section(
+            section, agents=(), directory=context.directory, report=report, environ=context.environ
+        )
     else:
         return None
     if read is None:
         return None
     has_etcd = bool(read.stores) or any(agent.agent_type == KEY_VALUE_STORE for agent in agents)
-    warn_of_unknown_services(read.service_places, agents, report, has_etcd=has_etcd)
+    warn_of_unknown_services(read.service_places_in_file, agents, report, has_etcd=has_etcd)
     if read.metrics is not None:
-        report.warn(read.metrics_place, f"has no effect here; write it in clusterConfig of {CLUSTER_FILE}")
+        report.warn(read.metrics_place_in_file, f"has no effect here; write it in clusterConfig of {CLUSTER_FILE}")
     return read
 
 
 def _read_top_level_entries(root: yaml.Node, report: ConfigReport) -> dict[str, KeyEntry]:
     known = ("clusterConfig", "agents", "agentDefaults", "include", "loadBalancerConfig")
     entries = read_entries(root, known, report=report, path="")
-    entries = {key: entry for key, entry in entries.items() if not is_null(entry.node)}
+    entries = {key: entry for key, entry in entries.items() if not is_null(entry.value_node)}
     # One error is enough for a misspelt key, and for a root that is not a mapping.
-    if isinstance(root, yaml.MappingNode) and {"agents", "include"}.isdisjoint({*entries, *report.misspelt_paths}):
+    if isinstance(root, yaml.MappingNode) and {"agents", "include"}.isdisjoint({*entries, *report.misspelt_key_paths}):
         report.add_error(locate_node(root, "agents"), "missing; list the agents of the cluster, or write [] for none")
     return entries
 
@@ -335,7 +351,7 @@ def _read_top_level_entries(root: yaml.Node, report: ConfigReport) -> dict[str, 
 def _read_all_agents(
     entries: Mapping[str, KeyEntry], included_files: tuple[IncludedFile, ...], report: ConfigReport
 ) -> tuple[AgentSection, ...]:
-    defaults = read_defaults(entries.get("agentDefaults"), report)
+    defaults = read_agent_defaults(entries.get("agentDefaults"), report)
     agents = read_agents(entries.get("agents"), report, defaults)
     for each in included_files:
         agents += read_agents(each.agents, report.with_file(str(each.file)), defaults)
@@ -346,12 +362,12 @@ def _read_all_agents(
 
 def _read_cluster_section(root: yaml.Node, entry: KeyEntry | None, report: ConfigReport) -> ConfigSection[ClusterKeys]:
     place = locate_node(root, "clusterConfig") if entry is None else entry.value_place
-    node = None if entry is None else entry.node
+    node = None if entry is None else entry.value_node
     section = read_section(node, ClusterKeys, report=report, place=place)
     is_readable = isinstance(root, yaml.MappingNode) and (node is None or isinstance(node, yaml.MappingNode))
-    is_known = "clusterConfig" not in report.misspelt_paths and "name" not in section.invalid_keys
+    is_known = "clusterConfig" not in report.misspelt_key_paths and "name" not in section.invalid_keys
     if is_readable and is_known and "name" not in section.entries:
-        report.add_error(place.with_path("clusterConfig.name"), "missing; give the cluster a name")
+        report.add_error(place.with_key_path("clusterConfig.name"), "missing; give the cluster a name")
     return section
 
 
@@ -363,19 +379,19 @@ def _check_builtin_balancer(agent: AgentSection, file: BalancerFile | None, repo
         )
     elif len(section.keys.ports) > 1:
         report.add_error(section.locate_key("ports"), "the built-in LoadBalancer has one port; remove the others")
-    elif section.keys.ports and file is not None and _contradicts_file_port(section.keys.ports[0], file):
+    elif section.keys.ports and file is not None and _conflicts_with_balancer_port(section.keys.ports[0], file):
         report.add_error(
             section.entries["ports"].locate_item(0),
             f"port {section.keys.ports[0]} contradicts port {file.spec.port} in {LOAD_BALANCER_FILE}; remove one",
         )
-    unused = section.keys.find_non_default_keys() - _BALANCER_AGENT_KEYS
+    unused = section.keys.find_non_default_keys() - _BUILTIN_BALANCER_AGENT_KEYS
     if section.keys.service_names == (BALANCER_SERVICE,):
         unused -= {"serviceNames"}
     for key in unused:
         report.warn(section.entries[key].key_place, "has no effect on the built-in LoadBalancer")
 
 
-def _contradicts_file_port(port: int, file: BalancerFile) -> bool:
+def _conflicts_with_balancer_port(port: int, file: BalancerFile) -> bool:
     return "port" in file.given_keys and "port" not in file.invalid_keys and port != file.spec.port
 
 
@@ -393,17 +409,17 @@ def _build_balancer_spec(agent: AgentSection, file: BalancerFile | None, ca_file
     return replace(spec, ca_certificate_file=spec.ca_certificate_file or ca_file)
 
 
-def _find_own_etcd_host(etcd: EtcdAgent | None, hosts: ConfiguredHosts) -> str | None:
+def _find_own_etcd_host(etcd: EtcdAgentConfig | None, hosts: ConfiguredHosts) -> str | None:
     """Return this machine's name in the `hosts` of an etcd that runs on several machines.
 
     Return None if there is no such name, or if `clusterConfig` has hosts.
     """
-    return None if hosts.is_given or etcd is None or not etcd.has_multiple_hosts else etcd.host_name
+    return None if hosts.has_hosts_key or etcd is None or not etcd.has_multiple_hosts else etcd.host_name
 
 
-def _check_ports(
+def _check_cluster_port_conflicts(
     agents: tuple[AgentSection, ...],
-    etcd: EtcdAgent | None,
+    etcd: EtcdAgentConfig | None,
     balancer: _BuiltinBalancer | None,
     context: _ClusterLoadContext,
     others: tuple[PortClaim, ...],
@@ -412,14 +428,14 @@ def _check_ports(
     if balancer is not None:
         claims.append(
             PortClaim(
-                owner="the load balancer",
+                program_label="the load balancer",
                 host_name=balancer.spec.host_name,
                 port=balancer.spec.port,
                 place=None,
                 hosts=frozenset(balancer.agent.hosts),
             )
         )
-    claims += context.hosts.claims
+    claims += context.hosts.admin_port_claims
     for agent in agents:
         if etcd is not None and agent is etcd.agent:
             claims += etcd.list_port_claims()
@@ -432,25 +448,25 @@ def _check_ports(
 
 
 def _build_agent_specs(
-    agents: tuple[AgentSection, ...], etcd: EtcdAgent | None, context: _ClusterLoadContext
+    agents: tuple[AgentSection, ...], etcd: EtcdAgentConfig | None, context: _ClusterLoadContext
 ) -> tuple[AgentSpec, ...]:
     depends_on = check_dependencies(agents, context.report, hosts=context.hosts.names)
     one_off = {name for targets in depends_on.values() for name, until in targets if until is Condition.COMPLETED}
     specs = []
     for agent in agents:
-        check_job(agent, context.report, is_one_off=agent.agent_type in one_off)
+        check_job_keys(agent, context.report, is_one_off=agent.agent_type in one_off)
         if not agent.is_builtin_balancer:
-            check_store_keys(agent, context.report, may_be_pinned=True)
+            reject_misplaced_etcd_keys(agent, context.report, may_be_pinned=True)
         if not agent.is_builtin_balancer and "schedule" not in agent.section.entries:
-            check_supervision(agent, context.report)
-            check_probe(agent, context.report)
+            check_restart_keys(agent, context.report)
+            check_probe_keys(agent, context.report)
         # Every host uses etcd, so every specification has its agent, even where etcd does not run.
         if agent.runs_on_this_host or agent.agent_type == KEY_VALUE_STORE:
             spec = _check_and_build_agent_spec(
                 agent, etcd, depends_on.get(agent.agent_type, ()), context, is_one_off=agent.agent_type in one_off
             )
             if agent.floating_spec is not None and agent.agent_type in one_off:
-                digest = compute_step_digest(
+                digest = compute_one_off_step_digest(
                     agent.section.keys, spec, cluster=context.cluster, directory=context.directory
                 )
                 # Each host has the member: it runs there, or takes the result of another host.
@@ -461,7 +477,7 @@ def _build_agent_specs(
 
 def _check_and_build_agent_spec(
     agent: AgentSection,
-    etcd: EtcdAgent | None,
+    etcd: EtcdAgentConfig | None,
     depends_on: tuple[tuple[str, Condition], ...],
     context: _ClusterLoadContext,
     *,
@@ -474,8 +490,8 @@ def _check_and_build_agent_spec(
         # The balancer never completes. As a significant agent it would block `autoShutdown` for ever.
         return replace(build_agent_spec(agent, process_count=count, environ=environ), significant=False)
     tls = check_client_tls(agent, default_ca_file=context.ca_file, directory=directory, report=report)
-    if etcd is not None and agent.has_cookie_tls:
-        tls = etcd.cookie_tls
+    if etcd is not None and agent.uses_cookie_derived_tls:
+        tls = etcd.cookie_derived_tls
     if not agent.runs_on_this_host:
         return build_agent_spec(agent, process_count=count, environ=environ, tls=tls)
     check_user(agent, report)
@@ -485,8 +501,12 @@ def _check_and_build_agent_spec(
         agent,
         process_count=count,
         environ=environ,
-        executable=check_executable(agent, directory=directory, links=context.links, environ=environ, report=report),
-        working_directory=check_working_directory(agent, directory=directory, links=context.links, report=report),
+        executable=check_executable(
+            agent, directory=directory, links=context.symlink_targets, environ=environ, report=report
+        ),
+        working_directory=check_working_directory(
+            agent, directory=directory, links=context.symlink_targets, report=report
+        ),
         depends_on=depends_on,
         tls=tls,
     )
@@ -498,17 +518,17 @@ def _check_and_build_agent_spec(
         missing_env_file=secrets.missing_file,
         limit_places=locate_cgroup_limit_keys(agent, report),
     )
-    spec = with_release(spec, directory, context.links, is_one_off=is_one_off)
-    if (risk := describe_successor_risk(spec)) is not None:
+    spec = with_release(spec, directory, context.symlink_targets, is_one_off=is_one_off)
+    if (risk := describe_second_process_risk(spec)) is not None:
         report.warn(agent.section.locate_key("executablePath"), "; ".join(risk))
     if etcd is not None and agent is etcd.agent:
-        spec = with_derived_arguments(etcd, spec, cluster=context.cluster, report=report)
+        spec = with_generated_etcd_arguments(etcd, spec, cluster=context.cluster, report=report)
         check_etcd_certificates(spec, agent.section.locate_key("commandLineArguments"), report)
     return spec
 
 
-def _build_store_specs(
-    etcd: EtcdAgent | None,
+def _build_etcd_store_specs(
+    etcd: EtcdAgentConfig | None,
     specs: tuple[AgentSpec, ...],
     balancer: _BuiltinBalancer | None,
     context: _ClusterLoadContext,
@@ -517,11 +537,13 @@ def _build_store_specs(
     if etcd is None:
         return () if balancer is None else tuple(store for _, store in balancer.stores)
     tls = next(spec.tls for spec in specs if spec.agent_type == KEY_VALUE_STORE)
-    own = build_store_spec(
+    own = build_etcd_store_spec(
         etcd.agent, etcd.addresses, tls=tls, directory=context.directory, environ=context.environ, report=context.report
     )
     if balancer is not None:
-        warn_of_other_stores(balancer.stores, used_stores=[own], used_stores_file=CLUSTER_FILE, report=balancer.report)
+        warn_of_unused_etcd_addresses(
+            balancer.stores, used_stores=[own], used_stores_file=CLUSTER_FILE, report=balancer.report
+        )
     return (own,)
 
 
@@ -533,7 +555,7 @@ def _with_host_settings(
     A cookie that is missing or unusable is reported.
     """
     hosts = context.hosts
-    if not hosts.is_given:
+    if not hosts.has_hosts_key:
         return spec
     cookie_file = check_cookie_file(
         section,

@@ -12,9 +12,9 @@ from quaestor_actors.config.yaml.document import parse_document
 from quaestor_actors.config.yaml.report import ConfigReport
 from quaestor_actors.config.yaml.text import LINE_BREAK, decode_yaml_file
 from quaestor_actors.core.configuration import Configuration
-from quaestor_actors.core.secrets.configuration_masking import MASK, is_secret, mask_secrets
+from quaestor_actors.core.secrets.configuration_masking import SECRET_MASK, is_secret_name, mask_secrets
 
-_CONTEXT_LINES: Final = 3
+_DIFF_CONTEXT_LINES: Final = 3
 """The number of unchanged lines around a change, as in `diff -u`."""
 
 
@@ -36,10 +36,10 @@ def _format_hunks(
     old: Sequence[str], old_masked: Sequence[str], new: Sequence[str], new_masked: Sequence[str]
 ) -> Iterator[str]:
     # The original lines are compared, so a changed secret is a change, too.
-    for group in SequenceMatcher(None, old, new).get_grouped_opcodes(_CONTEXT_LINES):
+    for group in SequenceMatcher(None, old, new).get_grouped_opcodes(_DIFF_CONTEXT_LINES):
         _, old_start, _, new_start, _ = group[0]
         _, _, old_end, _, new_end = group[-1]
-        yield f"@@ -{_format_range(old_start, old_end)} +{_format_range(new_start, new_end)} @@"
+        yield f"@@ -{_format_hunk_range(old_start, old_end)} +{_format_hunk_range(new_start, new_end)} @@"
         for kind, start, end, other_start, other_end in group:
             if kind == "equal":
                 yield from (f" {line}" for line in old_masked[start:end])
@@ -48,7 +48,7 @@ def _format_hunks(
             yield from (f"+{line}" for line in new_masked[other_start:other_end])
 
 
-def _format_range(start: int, end: int) -> str:
+def _format_hunk_range(start: int, end: int) -> str:
     # An empty range begins at the line before it.
     return f"{start + (end > start)},{end - start}"
 
@@ -79,7 +79,7 @@ def _find_secret_nodes(node: yaml.Node, *, is_under_secret_key: bool = False) ->
     """
     if isinstance(node, yaml.MappingNode):
         for key, value in node.value:
-            is_named = isinstance(key, yaml.ScalarNode) and is_secret(key.value)
+            is_named = isinstance(key, yaml.ScalarNode) and is_secret_name(key.value)
             yield from _find_secret_nodes(value, is_under_secret_key=is_under_secret_key or is_named)
     elif isinstance(node, yaml.SequenceNode):
         for item in node.value:
@@ -92,10 +92,10 @@ def _mask_value(lines: list[str], node: yaml.Node) -> None:
     """Overwrite a YAML value in `lines` with the mask, without changing the number of lines."""
     start, end = node.start_mark, node.end_mark
     if start.line == end.line:
-        lines[start.line] = lines[start.line][: start.column] + MASK + lines[start.line][end.column :]
+        lines[start.line] = lines[start.line][: start.column] + SECRET_MASK + lines[start.line][end.column :]
         return
-    lines[start.line] = lines[start.line][: start.column] + MASK
+    lines[start.line] = lines[start.line][: start.column] + SECRET_MASK
     # A text in a block ends at the beginning of the next line.
     for at in range(start.line + 1, min(end.line + (end.column > 0), len(lines))):
         rest = lines[at][end.column :] if at == end.line else ""
-        lines[at] = lines[at][: len(lines[at]) - len(lines[at].lstrip())] + MASK + rest
+        lines[at] = lines[at][: len(lines[at]) - len(lines[at].lstrip())] + SECRET_MASK + rest

@@ -27,7 +27,7 @@ _BOOLEAN_KEYS: Final = frozenset(
     key.name.lower() for kind in KEY_SECTIONS for key in kind.list_keys() if isinstance(key.default, bool)
 )
 
-_USER_MAPPING_KEYS: Final = frozenset({"environmentvariables", "settings"})
+_FREE_FORM_MAPPING_KEYS: Final = frozenset({"environmentvariables", "settings"})
 """The configuration keys that hold mappings in which the user chooses the names."""
 
 
@@ -49,23 +49,21 @@ def _normalize_value(value: Value, key: str = "", *, is_in_user_mapping: bool = 
     """
     match value:
         case dict():
-            is_in_user_mapping = is_in_user_mapping or key in _USER_MAPPING_KEYS
+            is_in_user_mapping = is_in_user_mapping or key in _FREE_FORM_MAPPING_KEYS
             return {
-                _with_composed_accents(name): _normalize_value(
-                    each, name.lower(), is_in_user_mapping=is_in_user_mapping
-                )
+                _normalize_unicode(name): _normalize_value(each, name.lower(), is_in_user_mapping=is_in_user_mapping)
                 for name, each in value.items()
             }
         case tuple():
             return tuple(_normalize_value(item, key, is_in_user_mapping=is_in_user_mapping) for item in value)
         case str():
             truth = parse_boolean(value) if key in _BOOLEAN_KEYS and not is_in_user_mapping else value
-            return json.dumps(truth) if isinstance(truth, bool) else _with_composed_accents(truth)
+            return json.dumps(truth) if isinstance(truth, bool) else _normalize_unicode(truth)
         case _:
             return value
 
 
-def _with_composed_accents(text: str) -> str:
+def _normalize_unicode(text: str) -> str:
     """Return text in Unicode form NFC, which joins each accent with its base character.
 
     macOS writes them as two characters.

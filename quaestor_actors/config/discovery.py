@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport
 
 
-def read_xds(
+def read_xds_section(
     section: ConfigSection[LoadBalancerKeys], report: ConfigReport
 ) -> tuple[XdsSpec | None, tuple[PortClaim, ...]]:
     """Return the xDS server's specification and the port that it needs, and report errors in `xds`."""
@@ -23,12 +23,12 @@ def read_xds(
     if inner is None or inner.keys.port is None:
         return None, ()
     claim = PortClaim(
-        owner="xds", host_name=section.keys.host_name, port=inner.keys.port, place=inner.locate_key("port")
+        program_label="xds", host_name=section.keys.host_name, port=inner.keys.port, place=inner.locate_key("port")
     )
     return build_spec(XdsSpec, inner.keys, port=inner.keys.port), (claim,)
 
 
-def read_dns(
+def read_dns_section(
     section: ConfigSection[LoadBalancerKeys], report: ConfigReport
 ) -> tuple[DnsSpec | None, tuple[PortClaim, ...]]:
     """Return the DNS server's specification and the port that it needs, and report errors in `dns`."""
@@ -36,5 +36,5 @@ def read_dns(
     if inner is None or inner.keys.port is None:
         return None, ()
     keys = inner.keys
-    claim = PortClaim(owner="dns", host_name=keys.host, port=inner.keys.port, place=inner.locate_key("port"))
+    claim = PortClaim(program_label="dns", host_name=keys.host, port=inner.keys.port, place=inner.locate_key("port"))
     return build_spec(DnsSpec, keys, port=inner.keys.port), (claim,)

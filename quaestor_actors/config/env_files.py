@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Final
 
 from dotenv.parser import parse_stream
 
-from quaestor_actors.config.checks.private_file import FileRequirement, read_private_file
-from quaestor_actors.config.files import report_fallback_copy
+from quaestor_actors.config.checks.private_file import ToleratedFileFailure, read_private_file
+from quaestor_actors.config.files import report_cached_copy_used
 from quaestor_actors.config.yaml.report import PlaceInFile
-from quaestor_actors.config.yaml.text import LINE_BREAK, decode_bytes, locate_end_of_text
+from quaestor_actors.config.yaml.text import LINE_BREAK, decode_with_detected_encoding, locate_end_of_text
 from quaestor_actors.core.secrets.configuration_masking import is_base64_key_tail
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.directory_names import substitute_link_targets
@@ -34,8 +34,8 @@ MAX_ENV_FILE_BYTES: Final = 128 * 1024
 Linux starts no process with a longer variable; see MAX_ARG_STRLEN in execve(2).
 """
 
-_NAME_PATTERN: Final = re.compile(r"[A-Za-z_][\w.-]*", re.ASCII)
-_REFERENCE_PATTERN: Final = re.compile(r"\$\{[A-Za-z_]\w*(?::?-[^}]*)?\}", re.ASCII)
+_VARIABLE_NAME_PATTERN: Final = re.compile(r"[A-Za-z_][\w.-]*", re.ASCII)
+_VARIABLE_REFERENCE_PATTERN: Final = re.compile(r"\$\{[A-Za-z_]\w*(?::?-[^}]*)?\}", re.ASCII)
 _SINGLE_QUOTED_PATTERN: Final = re.compile(r"[^=]*=\s*'")
 
 
@@ -51,7 +51,7 @@ class AgentSecrets:
     missing_file: str | None = None
 
 
-class EnvFiles:
+class EnvFileReader:
     """Reads the `envFile` files of one configuration, each only once however many agents name it."""
 
     def __init__(self, files: ConfigFiles, report: ConfigReport) -> None:
@@ -88,15 +88,15 @@ class EnvFiles:
         if path in self._files.previous_secrets:
             return self._files.record_secret_file(path, self._files.previous_secrets[path])
         try:
-            require_responsive(substitute_link_targets(path, self._files.links))
+            require_responsive(substitute_link_targets(path, self._files.symlink_targets))
         except UnresponsiveError as error:
             if (in_force := self._files.configuration_in_force) is not None and path in in_force.secrets:
-                report_fallback_copy(error, place, self._report)
+                report_cached_copy_used(error, place, self._report)
                 return self._files.record_secret_file(path, in_force.secrets[path])
         file = read_private_file(
-            substitute_link_targets(path, self._files.links),
+            substitute_link_targets(path, self._files.symlink_targets),
             ENV_FILE_RULES,
-            FileRequirement.MAY_BE_MISSING,
+            ToleratedFileFailure.MAY_BE_MISSING,
             creation_hint=f"create it with: install -m 600 /dev/null {shlex.quote(path)}",
             place=place,
             report=self._report,
@@ -125,7 +125,7 @@ def _parse_variables(content: bytes, report: ConfigReport) -> dict[str, str]:
         # In the files of systemd, a semicolon begins a comment, too.
         if written.startswith(";") or (name is None and not binding.error):
             continue
-        if binding.error or name is None or value is None or not _NAME_PATTERN.fullmatch(name):
+        if binding.error or name is None or value is None or not _VARIABLE_NAME_PATTERN.fullmatch(name):
             report.add_error(
                 place, "expected NAME=VALUE; close every quote, and put a value of several lines in quotes"
             )
@@ -133,9 +133,11 @@ def _parse_variables(content: bytes, report: ConfigReport) -> dict[str, str]:
         if is_base64_key_tail(name, value):
             report.warn(place, "looks like the end of a key in base64; write the key in one line, or in quotes")
         elif name in first_lines:
-            report.warn(place.with_path(name), f"is already in line {first_lines[name]}; this value counts")
-        if _REFERENCE_PATTERN.search(value) and not _SINGLE_QUOTED_PATTERN.match(written):
-            report.warn(place.with_path(name), "${...} is not replaced; write the value, or put it in single quotes")
+            report.warn(place.with_key_path(name), f"is already in line {first_lines[name]}; this value counts")
+        if _VARIABLE_REFERENCE_PATTERN.search(value) and not _SINGLE_QUOTED_PATTERN.match(written):
+            report.warn(
+                place.with_key_path(name), "${...} is not replaced; write the value, or put it in single quotes"
+            )
         first_lines.setdefault(name, place.line)
         variables[name] = value
     return variables
@@ -147,7 +149,7 @@ def _decode_env_file(content: bytes, report: ConfigReport) -> str:
     Bytes that are not UTF-8 reach the members unchanged.
     """
     try:
-        text = decode_bytes(content)
+        text = decode_with_detected_encoding(content)
     except UnicodeError as error:
         report.add_error(PlaceInFile(), f"{error}; save it as UTF-8")
         return ""

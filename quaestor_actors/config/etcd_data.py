@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from quaestor_actors.core.etcd.flags import STARTED_FILE, convert_variable_to_flag, parse_flags
+from quaestor_actors.core.etcd.flags import START_RECORD_FILE, convert_variable_to_flag, parse_flags
 from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.directory_names import find_current_directory
@@ -43,7 +43,7 @@ class EtcdDataLocator:
         return None if state is None else state / "quaestor" / self.cluster / f"etcd-{port}"
 
 
-def implies_derived_data_directory(agent: AgentSection, locator: EtcdDataLocator, port: int) -> bool:
+def needs_generated_data_dir_flag(agent: AgentSection, locator: EtcdDataLocator, port: int) -> bool:
     """Return whether quaestor must choose the data directory of an etcd with a custom executable.
 
     This concerns an agent with `executablePath` and without `hosts`, which may name only the program of the cluster's
@@ -66,10 +66,10 @@ def implies_derived_data_directory(agent: AgentSection, locator: EtcdDataLocator
     if flags.keys() & {"data-dir", "config-file"} or "ETCD_DATA_DIR" in locator.environ:
         return False
     starts = (locator.directory / (keys.working_directory or ""), find_current_directory())
-    if any(_has_data(start / f"{flags.get('name', 'default')}.etcd") for start in starts):
+    if any(_has_etcd_data(start / f"{flags.get('name', 'default')}.etcd") for start in starts):
         return False
     path = locator.find_data_directory(agent, port)
-    return keys.data_directory is not None or (path is not None and _has_data(path))
+    return keys.data_directory is not None or (path is not None and _has_etcd_data(path))
 
 
 def check_data_directory(agent: AgentSection, locator: EtcdDataLocator, port: int, report: ConfigReport) -> str:
@@ -83,21 +83,25 @@ def check_data_directory(agent: AgentSection, locator: EtcdDataLocator, port: in
         report.add_error(
             section.locate_key("user"), f"needs dataDirectory, a directory that the user {keys.user} can write"
         )
-    place = agent.type_place if is_default else section.locate_key("dataDirectory")
+    place = agent.type_place_in_file if is_default else section.locate_key("dataDirectory")
     if (path := locator.find_data_directory(agent, port)) is None:
         report.add_error(place, "needs dataDirectory, as this user has no home directory")
         return ""
     if keys.user is None:
         _check_writable(path, place=place, report=report)
-    if keys.process_count and not _has_data(path):
-        if (other := _find_other_data(locator)) is not None:
+    if keys.process_count and not _has_etcd_data(path):
+        if (other := _find_other_data_directory(locator)) is not None:
             report.warn(place, f"{path} has no data, and {other} has; if that is this etcd's, name it in dataDirectory")
-        elif len(keys.hosts) <= 1 and _exists(path / STARTED_FILE) and not _exists(path / "member"):
+        elif (
+            len(keys.hosts) <= 1
+            and _exists_within_timeout(path / START_RECORD_FILE)
+            and not _exists_within_timeout(path / "member")
+        ):
             report.warn(place, f"the data in {path} is gone, so etcd starts empty; `quaestor restore` loads a backup")
     return str(path)
 
 
-def _find_other_data(locator: EtcdDataLocator) -> Path | None:
+def _find_other_data_directory(locator: EtcdDataLocator) -> Path | None:
     """Return another default directory that holds etcd data, or None if there is none.
 
     It is that of another port, or of an etcd that was started with the user's own arguments.
@@ -107,14 +111,14 @@ def _find_other_data(locator: EtcdDataLocator) -> Path | None:
         with suppress(OSError):
             parent = state / "quaestor" / locator.cluster
             found += bounded.read_with_timeout(str(parent), lambda: sorted(parent.glob("etcd-*")))
-    return next(filter(_has_data, found), None)
+    return next(filter(_has_etcd_data, found), None)
 
 
-def _has_data(directory: Path) -> bool:
-    return _exists(directory / "member" / "wal")
+def _has_etcd_data(directory: Path) -> bool:
+    return _exists_within_timeout(directory / "member" / "wal")
 
 
-def _exists(path: Path) -> bool:
+def _exists_within_timeout(path: Path) -> bool:
     try:
         return bounded.read_with_timeout(str(path), os.path.exists, str(path))
     except UnresponsiveError:

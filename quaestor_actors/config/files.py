@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from quaestor_actors.config.keys.variables import expand_variables
-from quaestor_actors.config.locate import select_config_file, select_leading_file, warn_of_unread_files
+from quaestor_actors.config.locate import select_config_file, select_main_config_file, warn_of_unread_files
 from quaestor_actors.config.yaml.document import parse_document, read_config_bytes
 from quaestor_actors.config.yaml.report import PlaceInFile, escape_unprintable
 from quaestor_actors.core.configuration import (
@@ -21,7 +21,7 @@ from quaestor_actors.core.configuration import (
     normalize_file_name,
 )
 from quaestor_actors.util import bounded
-from quaestor_actors.util.bounded import NO_ANSWER, UnresponsiveError
+from quaestor_actors.util.bounded import NO_ANSWER_MESSAGE, UnresponsiveError
 from quaestor_actors.util.directory_names import build_stable_path, read_symlinks, refresh_dead_links
 from quaestor_actors.util.paths import describe_glob_subject, make_absolute, seems_to_exist
 
@@ -39,7 +39,7 @@ class ConfigFiles:
     Each file is read once, so everything derived from the files agrees.
     """
 
-    find_in_force: Callable[[], Configuration | None] | None = None
+    find_configuration_in_force: Callable[[], Configuration | None] | None = None
     """A function that returns the configuration in force.
 
     Its copy of a file is used if the file system does not respond.
@@ -54,7 +54,7 @@ class ConfigFiles:
         self.directory = directory
         self.stable_directory = build_stable_path(directory)
         """The absolute configuration directory, against which relative paths are resolved."""
-        self.links: Mapping[str, str] = read_symlinks(self.stable_directory)
+        self.symlink_targets: Mapping[str, str] = read_symlinks(self.stable_directory)
         """The target of each symbolic link in the path of the configuration directory."""
         self.previous_secrets: Mapping[str, bytes] = {}
         """The `envFile` contents and variable values of a previous configuration, by path or name.
@@ -68,19 +68,19 @@ class ConfigFiles:
 
         The value is None for a file that is empty or invalid.
         """
-        self._contents: dict[Path, bytes] = {}
+        self._contents_by_file: dict[Path, bytes] = {}
         self._secrets: dict[str, bytes] = {}
         self._watched_patterns: dict[str, None] = {}
 
-    def find_leading_file(self, file_name: str) -> Path:
+    def find_main_file(self, file_name: str) -> Path:
         """Return the main configuration file, which need not exist.
 
         Raises:
             ConfigError: there are several.
         """
-        return select_leading_file(self.directory, file_name)
+        return select_main_config_file(self.directory, file_name)
 
-    def find_second_file(self, file_name: str) -> Path:
+    def find_secondary_file(self, file_name: str) -> Path:
         """Return the path of the file beside the main one, such as the balancer's. It need not exist.
 
         Raises:
@@ -103,12 +103,12 @@ class ConfigFiles:
             UnresponsiveError: its directory does not answer.
         """
         self._watched_patterns[self._to_absolute_pattern(pattern)] = None
-        return self._expand_pattern(pattern)
+        return self._expand_include_pattern(pattern)
 
     @cached_property
     def configuration_in_force(self) -> Configuration | None:
         """The configuration that the cluster currently runs, or None if it is not known."""
-        return None if self.find_in_force is None else self.find_in_force()
+        return None if self.find_configuration_in_force is None else self.find_configuration_in_force()
 
     def list_matching_files_in_force(self, pattern: str) -> list[Path]:
         """Return the files that match an `include` pattern in the configuration in force.
@@ -121,18 +121,18 @@ class ConfigFiles:
             for name, content in sorted(copies.items())
             if matches_glob(name, self._to_absolute_pattern(pattern)) and self._may_be_included(Path(name))
         }
-        self._contents |= found
+        self._contents_by_file |= found
         self.total_bytes += sum(map(len, found.values()))
         return list(found)
 
     def list_unread_files(self, read_files: Container[Path], pattern: str) -> list[Path]:
         """Return the files that match `pattern` but are not among `read_files`."""
-        return [file for file in self._expand_pattern(pattern) if file not in read_files]
+        return [file for file in self._expand_include_pattern(pattern) if file not in read_files]
 
     def _to_absolute_pattern(self, pattern: str) -> str:
         return make_absolute(Path(glob.escape(str(self.stable_directory)), pattern))
 
-    def _expand_pattern(self, pattern: str) -> list[Path]:
+    def _expand_include_pattern(self, pattern: str) -> list[Path]:
         found = bounded.read_with_timeout(
             describe_glob_subject(make_absolute(self.stable_directory / pattern)),
             _list_glob_matches,
@@ -154,7 +154,7 @@ class ConfigFiles:
         self._secrets[path] = content
         return content
 
-    def load_resolved_document(
+    def load_expanded_document(
         self, file: Path, report: ConfigReport, *, environ: Mapping[str, str], may_be_empty: bool = False
     ) -> yaml.Node | None:
         """Return a file's YAML with its variables expanded, or None if it is empty or has an error."""
@@ -173,13 +173,13 @@ class ConfigFiles:
 
     def _load_raw_document(self, file: Path, report: ConfigReport, *, may_be_empty: bool) -> yaml.Node | None:
         """Return a file's YAML without expanding variables, or None if it is empty or has an error."""
-        if file not in self._contents:
+        if file not in self._contents_by_file:
             content = self._read_content(file, report)
             if content is None:
                 return None
-            self._contents[file] = content
+            self._contents_by_file[file] = content
             self.total_bytes += len(content)
-        return parse_document(self._contents[file], report, may_be_empty=may_be_empty)
+        return parse_document(self._contents_by_file[file], report, may_be_empty=may_be_empty)
 
     def _read_content(self, file: Path, report: ConfigReport) -> bytes | None:
         try:
@@ -191,18 +191,20 @@ class ConfigFiles:
                 else self.configuration_in_force.files.get(self._to_stable_path(file))
             )
             if content is None:
-                report.add_error(PlaceInFile(), f"{NO_ANSWER}; bring its file system back", may_be_temporary=True)
+                report.add_error(
+                    PlaceInFile(), f"{NO_ANSWER_MESSAGE}; bring its file system back", may_be_temporary=True
+                )
             else:
-                report_fallback_copy(error, PlaceInFile(), report)
+                report_cached_copy_used(error, PlaceInFile(), report)
             return content
 
     def build_configuration(self, digest: str) -> Configuration:
         """Return a `Configuration` with all files and secrets read so far, to be stored in the history."""
         secrets = dict(sorted(self._secrets.items()))
         return Configuration(
-            files={self._to_stable_path(file): content for file, content in self._contents.items()},
+            files={self._to_stable_path(file): content for file, content in self._contents_by_file.items()},
             folder=str(self.stable_directory),
-            links=self.links,
+            links=self.symlink_targets,
             digest=digest,
             secrets=secrets,
             secrets_digest=hashlib.sha256(repr(secrets).encode()).hexdigest()[:32] if secrets else "",
@@ -222,7 +224,7 @@ def _list_glob_matches(pattern: str, directory: Path) -> list[str]:
     return sorted(glob.glob(pattern, root_dir=directory))  # noqa: PTH207 - Path.glob takes hidden files, too
 
 
-def report_fallback_copy(error: UnresponsiveError, place: PlaceInFile, report: ConfigReport) -> None:
+def report_cached_copy_used(error: UnresponsiveError, place: PlaceInFile, report: ConfigReport) -> None:
     """Report that an unresponsive file is replaced by its copy from the configuration in force.
 
     This blocks no launch or change.
@@ -240,10 +242,10 @@ class ArchivedConfigFiles(ConfigFiles):
     def __init__(self, configuration: Configuration) -> None:
         """Use the file contents and secrets that a stored configuration holds."""
         self.directory = self.stable_directory = Path(configuration.folder)
-        self.links = refresh_dead_links(configuration.links)
+        self.symlink_targets = refresh_dead_links(configuration.links)
         self.previous_secrets = configuration.secrets
-        self._contents = {Path(name): content for name, content in configuration.files.items()}
-        self.total_bytes = sum(map(len, self._contents.values()))
+        self._contents_by_file = {Path(name): content for name, content in configuration.files.items()}
+        self.total_bytes = sum(map(len, self._contents_by_file.values()))
         self.raw_documents, self._secrets, self._watched_patterns = {}, {}, {}
         self._is_from_other_host = not configuration.digest
         """Whether the files were received from another host and are not yet written to this host's disk.
@@ -251,27 +253,31 @@ class ArchivedConfigFiles(ConfigFiles):
         This host may include more files.
         """
 
-    def find_leading_file(self, file_name: str) -> Path:  # noqa: ARG002 - overrides
+    def find_main_file(self, file_name: str) -> Path:  # noqa: ARG002 - overrides
         """Return the main configuration file."""
-        return next(iter(self._contents))
+        return next(iter(self._contents_by_file))
 
-    def find_second_file(self, file_name: str) -> Path:
+    def find_secondary_file(self, file_name: str) -> Path:
         """Return the path of the stored file beside the main one, or its default path if there was none."""
         found = (
             file
-            for file in self._contents
+            for file in self._contents_by_file
             if file.parent == self.stable_directory and normalize_file_name(file.name) == file_name
         )
         return next(found, self.stable_directory / file_name)
 
-    def _expand_pattern(self, pattern: str) -> list[Path]:
+    def _expand_include_pattern(self, pattern: str) -> list[Path]:
         whole = self._to_absolute_pattern(pattern)
-        found = {file for file in self._contents if matches_glob(str(file), whole) and self._may_be_included(file)}
-        return sorted(found.union(super()._expand_pattern(pattern) if self._is_from_other_host else ()), key=str)
+        found = {
+            file for file in self._contents_by_file if matches_glob(str(file), whole) and self._may_be_included(file)
+        }
+        return sorted(
+            found.union(super()._expand_include_pattern(pattern) if self._is_from_other_host else ()), key=str
+        )
 
     def has_file(self, file: Path) -> bool:
         """Return whether the previous configuration had a file."""
-        return file in self._contents
+        return file in self._contents_by_file
 
     def warn_of_unread_files(self, file: Path, file_name: str, report: ConfigReport) -> None:
         """Warn of nothing, because the files now on the disk do not matter for a stored configuration."""

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.checks.ports import PortClaim
-from quaestor_actors.config.checks.this_host import NotThisHostError, identify_this_host, list_local_addresses
+from quaestor_actors.config.checks.this_host import HostIdentificationError, identify_this_host, list_local_addresses
 from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.messages import suggest_known_name
 from quaestor_actors.config.keys.sections import ConfigSection, read_entries, read_section
@@ -18,7 +18,7 @@ from quaestor_actors.core.spec import HostSpec
 if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport
 
-_EVERY_INTERFACE: Final = "0.0.0.0"  # noqa: S104 - nothing is bound
+_WILDCARD_ADDRESS: Final = "0.0.0.0"  # noqa: S104 - nothing is bound
 """The address that stands for all network interfaces.
 
 The actors' port counts as taken on all addresses, because others cannot know which is used.
@@ -35,14 +35,14 @@ class ConfiguredHosts:
 
     If none matches, the report says why.
     """
-    is_given: bool = False
+    has_hosts_key: bool = False
     """Whether `clusterConfig` has the key `hosts`, even with an invalid value."""
-    is_complete: bool = True
+    are_all_valid: bool = True
     """Whether every configured host is valid, and so is in `specs`.
 
     If one is missing because of an error, an unknown name may mean that host.
     """
-    claims: tuple[PortClaim, ...] = ()
+    admin_port_claims: tuple[PortClaim, ...] = ()
     """The `adminPort` of each host, for the check for port conflicts."""
 
     @property
@@ -72,13 +72,13 @@ def read_hosts(
     entry = section.entries.get("hosts")
     if entry is None:
         if "hosts" not in section.invalid_keys:
-            _check_single_host_keys(section, chosen_host, report)
-        return ConfiguredHosts(is_given="hosts" in section.invalid_keys)
+            _check_unused_multi_host_keys(section, chosen_host, report)
+        return ConfiguredHosts(has_hosts_key="hosts" in section.invalid_keys)
     if "hosts" in section.invalid_keys:
-        return ConfiguredHosts(is_given=True, is_complete=False)
-    named = read_entries(entry.node, None, report=report, path=entry.value_place.path)
+        return ConfiguredHosts(has_hosts_key=True, are_all_valid=False)
+    named = read_entries(entry.value_node, None, report=report, path=entry.value_place.key_path)
     found = {
-        name: read_section(inner.node, HostKeys, report=report, place=inner.value_place)
+        name: read_section(inner.value_node, HostKeys, report=report, place=inner.value_place)
         for name, inner in named.items()
     }
     if not found:
@@ -87,7 +87,7 @@ def read_hosts(
     for host in found.values():
         if "address" not in host.entries.keys() | host.invalid_keys:
             report.add_error(
-                host.place.with_path(host.format_key_path("address")),
+                host.place.with_key_path(host.format_key_path("address")),
                 "missing; write the IPv4 address by which the other hosts reach this one",
             )
     valid_hosts = {name: host for name, host in found.items() if "address" in host.entries and not host.invalid_keys}
@@ -102,7 +102,7 @@ def read_hosts(
         for name, host in valid_hosts.items()
     )
     is_complete = 0 < len(found) == len(valid_hosts)
-    is_reachable = _check_addresses(valid_hosts, report)
+    is_reachable = _check_host_addresses(valid_hosts, report)
     if is_complete and len(specs) == 1:
         report.warn(entry.value_place, "has no effect with one host alone; add others, or remove this")
     own = None
@@ -114,22 +114,26 @@ def read_hosts(
                 addresses, chosen_host=chosen_host, local_ips=list_local_addresses(), remedy=remedy
             )
             own = next(spec for spec in specs if spec.name == name)
-        except NotThisHostError as error:
+        except HostIdentificationError as error:
             report.add_error(entry.value_place, str(error), may_be_temporary=error.may_be_temporary)
     claims = tuple(
         PortClaim(
-            owner=f"the actors of {name}",
-            host_name=_EVERY_INTERFACE,
+            program_label=f"the actors of {name}",
+            host_name=_WILDCARD_ADDRESS,
             port=host.keys.admin_port,
             place=host.locate_key("adminPort"),
             hosts=frozenset({name}),
         )
         for name, host in valid_hosts.items()
     )
-    return ConfiguredHosts(specs=specs, own_host=own, is_given=True, is_complete=is_complete, claims=claims)
+    return ConfiguredHosts(
+        specs=specs, own_host=own, has_hosts_key=True, are_all_valid=is_complete, admin_port_claims=claims
+    )
 
 
-def _check_single_host_keys(section: ConfigSection[ClusterKeys], chosen_host: str | None, report: ConfigReport) -> None:
+def _check_unused_multi_host_keys(
+    section: ConfigSection[ClusterKeys], chosen_host: str | None, report: ConfigReport
+) -> None:
     """Report `--host` and the keys for several hosts as useless in a cluster without `hosts`.
 
     `--host` is an error, and the keys get a warning.
@@ -144,7 +148,7 @@ def _check_single_host_keys(section: ConfigSection[ClusterKeys], chosen_host: st
             report.warn(section.entries[key].key_place, "has no effect without hosts")
 
 
-def _check_addresses(hosts: dict[str, ConfigSection[HostKeys]], report: ConfigReport) -> bool:
+def _check_host_addresses(hosts: dict[str, ConfigSection[HostKeys]], report: ConfigReport) -> bool:
     """Validate the hosts' addresses, and return whether the hosts can reach each other.
 
     Duplicate hosts and loopback addresses are reported.

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 import yaml
 
-from quaestor_actors.config.files import report_fallback_copy
+from quaestor_actors.config.files import report_cached_copy_used
 from quaestor_actors.config.keys.sections import read_entries
 from quaestor_actors.config.yaml.document import MAX_CONFIG_BYTES
 from quaestor_actors.config.yaml.lists import to_list_node
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 MAX_INCLUDED_FILES: Final = 3000
 """The maximum number of included files. The launcher checks each of them once a second."""
 
-_CLUSTER_FILE_KEYS: Final = ("clusterConfig", "loadBalancerConfig", "agentDefaults", "include")
+_MAIN_FILE_ONLY_KEYS: Final = ("clusterConfig", "loadBalancerConfig", "agentDefaults", "include")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,8 +51,8 @@ def read_includes(
         return ()
     found = dict.fromkeys(
         file
-        for place, pattern in _read_patterns(entry, report)
-        for file in _expand_pattern(pattern, place, files, report)
+        for place, pattern in _read_include_patterns(entry, report)
+        for file in _expand_include_pattern(pattern, place, files, report)
     )
     if len(found) > MAX_INCLUDED_FILES:
         report.add_error(
@@ -71,10 +71,10 @@ def read_includes(
     return tuple(included)
 
 
-def _read_patterns(entry: KeyEntry, report: ConfigReport) -> Iterator[tuple[PlaceInFile, str]]:
-    node = to_list_node(entry.node)
+def _read_include_patterns(entry: KeyEntry, report: ConfigReport) -> Iterator[tuple[PlaceInFile, str]]:
+    node = to_list_node(entry.value_node)
     for item in node.value if isinstance(node, yaml.SequenceNode) else [node]:
-        place = locate_node(item, entry.value_place.path)
+        place = locate_node(item, entry.value_place.key_path)
         if not isinstance(item, yaml.ScalarNode) or is_null(item) or not item.value.strip():
             report.add_error(place, f"expected a path or a pattern such as conf.d/*.yml, found {describe_node(item)}")
         elif "**" in item.value:
@@ -85,7 +85,7 @@ def _read_patterns(entry: KeyEntry, report: ConfigReport) -> Iterator[tuple[Plac
             yield place, item.value
 
 
-def _expand_pattern(pattern: str, place: PlaceInFile, files: ConfigFiles, report: ConfigReport) -> list[Path]:
+def _expand_include_pattern(pattern: str, place: PlaceInFile, files: ConfigFiles, report: ConfigReport) -> list[Path]:
     """Return the files that match an `include` pattern.
 
     A pattern may match no file, but a plain path must exist.
@@ -93,7 +93,7 @@ def _expand_pattern(pattern: str, place: PlaceInFile, files: ConfigFiles, report
     try:
         found = files.list_matching_files(pattern)
     except UnresponsiveError as error:
-        return _expand_pattern_in_force(pattern, error, place, files, report)
+        return _list_cached_include_files(pattern, error, place, files, report)
     if not found and glob.escape(pattern) == pattern:
         report.add_error(place, f"there is no file {files.stable_directory / pattern}; create it, or remove it here")
     stem, ending = os.path.splitext(pattern)  # noqa: PTH122 - a pattern
@@ -105,7 +105,7 @@ def _expand_pattern(pattern: str, place: PlaceInFile, files: ConfigFiles, report
     return found
 
 
-def _expand_pattern_in_force(
+def _list_cached_include_files(
     pattern: str, error: UnresponsiveError, place: PlaceInFile, files: ConfigFiles, report: ConfigReport
 ) -> list[Path]:
     """Return an `include` pattern's files from the configuration in force, when its directory hangs.
@@ -113,7 +113,7 @@ def _expand_pattern_in_force(
     Their agents must not seem removed while the directory does not respond.
     """
     if found := files.list_matching_files_in_force(pattern):
-        report_fallback_copy(error, place, report)
+        report_cached_copy_used(error, place, report)
     elif report.is_tolerant or files.configuration_in_force is not None:
         report.add_missing_prerequisite(place, str(error))
     else:
@@ -125,7 +125,7 @@ def _read_agents_entry(
     file: Path, files: ConfigFiles, environ: Mapping[str, str], report: ConfigReport
 ) -> KeyEntry | None:
     file_report = report.with_file(str(file))
-    root = files.load_resolved_document(file, file_report, environ=environ, may_be_empty=True)
+    root = files.load_expanded_document(file, file_report, environ=environ, may_be_empty=True)
     if root is None or is_null(root):
         return None
     if isinstance(root, yaml.SequenceNode):
@@ -135,7 +135,7 @@ def _read_agents_entry(
         return None
     entries = read_entries(root, None, report=file_report, path="")
     for name, entry in entries.items():
-        if name.lower() in map(str.lower, _CLUSTER_FILE_KEYS):
+        if name.lower() in map(str.lower, _MAIN_FILE_ONLY_KEYS):
             file_report.add_error(
                 entry.key_place, "an included file has only agents; move this into the cluster's file"
             )
@@ -144,5 +144,5 @@ def _read_agents_entry(
                 entry.key_place, "unknown key; an included file has only `agents:`, and the agents below it"
             )
     return next(
-        (entry for name, entry in entries.items() if name.lower() == "agents" and not is_null(entry.node)), None
+        (entry for name, entry in entries.items() if name.lower() == "agents" and not is_null(entry.value_node)), None
     )

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LoadedCluster:
+class LoadedClusterConfig:
     """A configuration that was loaded without errors."""
 
     spec: ClusterSpec

@@ -29,7 +29,7 @@ LEGACY_COMBINED_FILE = "quaestor.config.yml"
 The original project used it before version 0.9.
 """
 
-_SIMILARITY_THRESHOLD: Final = 0.8
+_MISSPELT_NAME_SIMILARITY: Final = 0.8
 """The similarity, from 0 to 1, at which a file name counts as a misspelt configuration file name.
 
 `quaestor.cluster.yml` is above it, and the name of the other configuration file is below.
@@ -44,7 +44,7 @@ _OVERLAY_FILE_PATTERN: Final = re.compile(r"quaestor\.config\.\w+\.yml", re.IGNO
 Releases before 0.9 read these files.
 """
 
-_COPY_SUFFIX_PATTERN: Final = re.compile(r"\(\d+\)|\b(copy|kopie)\b")
+_FILE_COPY_SUFFIX_PATTERN: Final = re.compile(r"\(\d+\)|\b(copy|kopie)\b")
 
 
 def find_default_config_directory() -> Path:
@@ -78,16 +78,18 @@ def find_config_directory(explicit: Path | None, file_name: str, *, cwd: Path, d
             name.
     """
     if explicit is not None and is_file(explicit):
-        return _check_explicit_file(explicit, file_name)
+        return _check_user_named_file(explicit, file_name)
     searched = _list_search_directories(explicit, cwd, defaults)
     alike: list[Path] = []
     for directory in searched:
         # A dangling link and a directory of that name count, too. The loader then reports what is wrong with them.
-        if find_name_variants(directory, file_name) or find_name_variants(directory, LEGACY_COMBINED_FILE):
+        if find_files_in_any_spelling(directory, file_name) or find_files_in_any_spelling(
+            directory, LEGACY_COMBINED_FILE
+        ):
             return directory
-        alike = _find_similar_files(directory, file_name)
+        alike = _find_misnamed_config_files(directory, file_name)
         # A directory with the other file, or with this one under a wrong name, is the user's choice, not the defaults.
-        if alike or any(find_name_variants(directory, name) for name in (CLUSTER_FILE, LOAD_BALANCER_FILE)):
+        if alike or any(find_files_in_any_spelling(directory, name) for name in (CLUSTER_FILE, LOAD_BALANCER_FILE)):
             searched = searched[: searched.index(directory) + 1]
             break
     places = " or ".join(str(directory) for directory in searched)
@@ -95,7 +97,7 @@ def find_config_directory(explicit: Path | None, file_name: str, *, cwd: Path, d
     raise _build_file_error(file_name, f"not found in {places}; {remedy}")
 
 
-def find_leading_file(explicit: Path | None, *, cwd: Path, defaults: Path | None = None) -> tuple[Path, str]:
+def find_main_config_file(explicit: Path | None, *, cwd: Path, defaults: Path | None = None) -> tuple[Path, str]:
     """Return the configuration directory and the name of its main file.
 
     The main file is the cluster's, or the balancer's for a standalone balancer.
@@ -112,7 +114,7 @@ def find_leading_file(explicit: Path | None, *, cwd: Path, defaults: Path | None
         for file_name in (CLUSTER_FILE, LOAD_BALANCER_FILE):
             with suppress(ConfigError):
                 return find_config_directory(place, file_name, cwd=cwd), file_name
-        if alike := [name for name in (CLUSTER_FILE, LOAD_BALANCER_FILE) if _find_similar_files(place, name)]:
+        if alike := [name for name in (CLUSTER_FILE, LOAD_BALANCER_FILE) if _find_misnamed_config_files(place, name)]:
             # Raises the error that says how to rename the file.
             return find_config_directory(place, alike[0], cwd=cwd), alike[0]
     return find_config_directory(explicit, CLUSTER_FILE, cwd=cwd, defaults=defaults), CLUSTER_FILE
@@ -125,21 +127,23 @@ def _list_search_directories(explicit: Path | None, cwd: Path, defaults: Path | 
     return list(dict.fromkeys([cwd, defaults or find_default_config_directory()]))
 
 
-def _check_explicit_file(file: Path, file_name: str) -> Path:
+def _check_user_named_file(file: Path, file_name: str) -> Path:
     """Return the directory of a configuration file that the user named.
 
     Raise `ConfigError` if that file would not be the one that is read.
     """
-    if not _is_name_variant(file.name, file_name) and not _is_name_variant(file.name, LEGACY_COMBINED_FILE):
-        remedy = "rename it to" if _is_similar_name(file.name, file_name) else "name the directory that contains"
+    if not _is_same_name_in_any_spelling(file.name, file_name) and not _is_same_name_in_any_spelling(
+        file.name, LEGACY_COMBINED_FILE
+    ):
+        remedy = "rename it to" if _is_misspelt_file_name(file.name, file_name) else "name the directory that contains"
         raise _build_file_error(str(file), f"is not read; {remedy} {file_name}")
-    counts = select_leading_file(file.parent, file_name)
+    counts = select_main_config_file(file.parent, file_name)
     if not counts.samefile(file):
         raise _build_file_error(str(file), f"is not read, because {counts.name} takes precedence; remove one of them")
     return file.parent
 
 
-def find_name_variants(directory: Path, file_name: str) -> list[Path]:
+def find_files_in_any_spelling(directory: Path, file_name: str) -> list[Path]:
     """Return the files in a directory that are named `file_name`, in any case or with `.yaml`.
 
     The usual spelling comes first.
@@ -150,7 +154,7 @@ def find_name_variants(directory: Path, file_name: str) -> list[Path]:
     for name in _list_file_names(directory):
         # One file may have several names: links, or any case on some file systems.
         other = directory / name
-        if _is_name_variant(name, file_name) and not any(_is_same_file(other, known) for known in found):
+        if _is_same_name_in_any_spelling(name, file_name) and not any(_is_same_file(other, known) for known in found):
             found.append(other)
     return found
 
@@ -164,14 +168,14 @@ def select_config_file(directory: Path, file_name: str) -> Path:
         ConfigError: there are several files, and none has the usual name.
     """
     usual = directory / file_name
-    found = find_name_variants(directory, file_name) or [usual]
+    found = find_files_in_any_spelling(directory, file_name) or [usual]
     if len(found) > 1 and found[0] != usual:
         names = " and ".join(path.name for path in found)
         raise _build_file_error(str(usual), f"found {names}; keep only one of them")
     return found[0]
 
 
-def select_leading_file(directory: Path, file_name: str) -> Path:
+def select_main_config_file(directory: Path, file_name: str) -> Path:
     """Return the path of the main configuration file, or of the legacy combined file if it is missing.
 
     The main file is that of a cluster, or of a standalone balancer.
@@ -179,8 +183,8 @@ def select_leading_file(directory: Path, file_name: str) -> Path:
     Raises:
         ConfigError: as `select_config_file` does.
     """
-    is_combined_file = not find_name_variants(directory, file_name) and bool(
-        find_name_variants(directory, LEGACY_COMBINED_FILE)
+    is_combined_file = not find_files_in_any_spelling(directory, file_name) and bool(
+        find_files_in_any_spelling(directory, LEGACY_COMBINED_FILE)
     )
     return select_config_file(directory, LEGACY_COMBINED_FILE if is_combined_file else file_name)
 
@@ -194,23 +198,27 @@ def warn_of_unread_files(file: Path, file_name: str, report: ConfigReport) -> No
         report: collects the warnings.
     """
     if not os.path.lexists(file):
-        for other in _find_similar_files(file.parent, file_name):
-            _warn(report, f"not found; rename {other.name} if that is the file")
+        for other in _find_misnamed_config_files(file.parent, file_name):
+            _warn_about_file(report, f"not found; rename {other.name} if that is the file")
         return
-    is_combined_file = _is_name_variant(file.name, LEGACY_COMBINED_FILE)
-    rivals = find_name_variants(file.parent, LEGACY_COMBINED_FILE if is_combined_file else file_name)
+    is_combined_file = _is_same_name_in_any_spelling(file.name, LEGACY_COMBINED_FILE)
+    rivals = find_files_in_any_spelling(file.parent, LEGACY_COMBINED_FILE if is_combined_file else file_name)
     # The warning about the old file comes once, with the main file.
-    if not is_combined_file and (file_name == CLUSTER_FILE or not find_name_variants(file.parent, CLUSTER_FILE)):
-        rivals += find_name_variants(file.parent, LEGACY_COMBINED_FILE)
+    if not is_combined_file and (
+        file_name == CLUSTER_FILE or not find_files_in_any_spelling(file.parent, CLUSTER_FILE)
+    ):
+        rivals += find_files_in_any_spelling(file.parent, LEGACY_COMBINED_FILE)
     for other in rivals:
         if other != file:
-            _warn(report, f"{other.name} is not read, because this file takes precedence; remove one of them")
+            _warn_about_file(
+                report, f"{other.name} is not read, because this file takes precedence; remove one of them"
+            )
     for name in _list_file_names(file.parent) if is_combined_file else ():
         if _OVERLAY_FILE_PATTERN.fullmatch(name):
-            _warn(report, f"{name} is not read; move its contents into this file")
+            _warn_about_file(report, f"{name} is not read; move its contents into this file")
 
 
-def _warn(report: ConfigReport, message: str) -> None:
+def _warn_about_file(report: ConfigReport, message: str) -> None:
     """Add a warning about a configuration file as a whole, without a line number."""
     report.warn(PlaceInFile(), escape_unprintable(message))
 
@@ -233,7 +241,7 @@ def _list_file_names(directory: Path) -> list[str]:
     return []
 
 
-def _is_name_variant(name: str, file_name: str) -> bool:
+def _is_same_name_in_any_spelling(name: str, file_name: str) -> bool:
     return normalize_file_name(name) == file_name
 
 
@@ -243,7 +251,7 @@ def _is_same_file(one: Path, other: Path) -> bool:
     return False
 
 
-def _find_similar_files(place: Path, file_name: str) -> list[Path]:
+def _find_misnamed_config_files(place: Path, file_name: str) -> list[Path]:
     """Return the files whose names look like a misspelt `file_name`.
 
     Notepad, browsers and typing errors produce such names.
@@ -251,18 +259,18 @@ def _find_similar_files(place: Path, file_name: str) -> list[Path]:
     Backup files of editors and package managers do not count.
     """
     files = [place] if is_file(place) else [place / name for name in _list_file_names(place)]
-    return [file for file in files if _is_similar_name(file.name, file_name)]
+    return [file for file in files if _is_misspelt_file_name(file.name, file_name)]
 
 
-def _is_similar_name(name: str, file_name: str) -> bool:
-    stem, wanted = _normalize_stem(name), _normalize_stem(file_name)
+def _is_misspelt_file_name(name: str, file_name: str) -> bool:
+    stem, wanted = _normalize_file_stem(name), _normalize_file_stem(file_name)
     # A longer name is deliberate, like that of an example.
-    if len(stem) > len(wanted) or _is_name_variant(name, file_name):
+    if len(stem) > len(wanted) or _is_same_name_in_any_spelling(name, file_name):
         return False
-    return SequenceMatcher(None, stem, wanted).ratio() >= _SIMILARITY_THRESHOLD
+    return SequenceMatcher(None, stem, wanted).ratio() >= _MISSPELT_NAME_SIMILARITY
 
 
-def _normalize_stem(name: str) -> str:
+def _normalize_file_stem(name: str) -> str:
     """Return the letters and digits of a file name without its suffix, for comparing names.
 
     Return an empty string for a file of another type.
@@ -271,4 +279,4 @@ def _normalize_stem(name: str) -> str:
     stem, ending = parts.groups() if parts else ("", "")
     if name.startswith((".", "#")) or not (ending or stem.endswith("config")):
         return ""
-    return re.sub("[^a-z0-9]", "", _COPY_SUFFIX_PATTERN.sub("", stem))
+    return re.sub("[^a-z0-9]", "", _FILE_COPY_SUFFIX_PATTERN.sub("", stem))

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport
 
 
-def read_metrics(
+def read_metrics_section(
     section: ConfigSection[ClusterKeys] | ConfigSection[LoadBalancerKeys], report: ConfigReport
 ) -> tuple[MetricsSpec | None, tuple[PortClaim, ...]]:
     """Return the metrics server's settings and the port that it needs, and report errors in `metrics`."""
@@ -24,5 +24,5 @@ def read_metrics(
     if inner is None or inner.keys.port is None:
         return None, ()
     place = inner.locate_key("port")
-    claim = PortClaim(owner="the metrics", host_name=inner.keys.host, port=inner.keys.port, place=place)
+    claim = PortClaim(program_label="the metrics", host_name=inner.keys.host, port=inner.keys.port, place=place)
     return build_spec(MetricsSpec, inner.keys, port=inner.keys.port), (claim,)

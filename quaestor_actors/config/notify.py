@@ -8,11 +8,11 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.config.checks.private_file import FileRequirement, read_private_file
+from quaestor_actors.config.checks.private_file import ToleratedFileFailure, read_private_file
 from quaestor_actors.config.checks.process import ExecutableNotUsableError, find_executable
 from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.messages import suggest_known_name
-from quaestor_actors.config.keys.plain_data import read_plain_data
+from quaestor_actors.config.keys.plain_data import read_json_value
 from quaestor_actors.config.keys.sections import read_entries, read_section
 from quaestor_actors.core.alerts.placeholders import (
     PLACEHOLDER_NAMES,
@@ -25,7 +25,7 @@ from quaestor_actors.core.keys.notify import MailKeys, NotifyKeys, WebhookKeys
 from quaestor_actors.core.secrets.configuration_masking import mask_secrets
 from quaestor_actors.core.spec import IncidentKind, MailSpec, ReceiverSpec, WebhookSpec
 from quaestor_actors.util.paths import make_absolute
-from quaestor_actors.util.secret_file import PRIVATE_RULES
+from quaestor_actors.util.secret_file import PRIVATE_FILE_RULES
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -34,13 +34,13 @@ if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport
     from quaestor_actors.core.keys.cluster import ClusterKeys
 
-_DELIVERY_KEYS: Final = ("program", "webhook", "mail")
+_DELIVERY_METHOD_KEYS: Final = ("program", "webhook", "mail")
 _URL_TOKEN_PATTERN: Final = re.compile(r"/(?=[\w-]*\d)(?=[\w-]*[A-Za-z])[\w-]{20,}", re.ASCII)
 """The pattern of a secret token inside a webhook URL."""
 _PLACEHOLDER_PATTERN: Final = re.compile(r"(?<![{$])\{([A-Za-z]+)\}", re.ASCII)
 
 
-def read_notify(
+def read_notify_section(
     cluster: ConfigSection[ClusterKeys],
     *,
     subjects: Sequence[str],
@@ -63,10 +63,10 @@ def read_notify(
     if entry is None or "notify" in cluster.invalid_keys:
         return ()
     receivers = []
-    for name, inner in read_entries(entry.node, None, report=report, path=entry.value_place.path).items():
-        section = read_section(inner.node, NotifyKeys, report=report, place=inner.value_place)
-        ways = [way for way in _DELIVERY_KEYS if way in section.entries]
-        if len(ways) != 1 and not section.invalid_keys & set(_DELIVERY_KEYS):
+    for name, inner in read_entries(entry.value_node, None, report=report, path=entry.value_place.key_path).items():
+        section = read_section(inner.value_node, NotifyKeys, report=report, place=inner.value_place)
+        ways = [way for way in _DELIVERY_METHOD_KEYS if way in section.entries]
+        if len(ways) != 1 and not section.invalid_keys & set(_DELIVERY_METHOD_KEYS):
             found = f"found {' and '.join(ways)}; give each a receiver of its own" if ways else "found none"
             report.add_error(section.place, f"expected one of program, webhook and mail, {found}")
         keys = section.keys
@@ -74,19 +74,19 @@ def read_notify(
             ReceiverSpec,
             keys,
             name=name,
-            program=_read_program(section, directory, links, search_path, report),
+            program=_read_receiver_command(section, directory, links, search_path, report),
             webhook=_read_webhook(section, report),
             mail=_read_mail(section, report),
             secrets_file=None if keys.secrets_file is None else make_absolute(directory / keys.secrets_file),
             incidents=keys.incidents or tuple(IncidentKind),
             agents=_read_agent_filter(section, subjects, report),
         )
-        _check_secrets(receiver, section, report)
+        _check_receiver_secrets_file(receiver, section, report)
         receivers.append(receiver)
     return tuple(receivers)
 
 
-def _read_program(
+def _read_receiver_command(
     section: ConfigSection[NotifyKeys],
     directory: Path,
     links: Mapping[str, str],
@@ -119,13 +119,13 @@ def _read_webhook(section: ConfigSection[NotifyKeys], report: ConfigReport) -> W
     entry = section.entries.get("webhook")
     if entry is None or "webhook" in section.invalid_keys:
         return None
-    inner = read_section(entry.node, WebhookKeys, report=report, place=entry.value_place)
+    inner = read_section(entry.value_node, WebhookKeys, report=report, place=entry.value_place)
     if "url" not in inner.entries.keys() | inner.invalid_keys:
         report.add_error(
-            inner.place.with_path(inner.format_key_path("url")), "missing; write the address that gets the messages"
+            inner.place.with_key_path(inner.format_key_path("url")), "missing; write the address that gets the messages"
         )
     body = inner.entries.get("body")
-    data = None if body is None else read_plain_data(body.node, body.value_place.path, report)
+    data = None if body is None else read_json_value(body.value_node, body.value_place.key_path, report)
     keys = inner.keys
     for key, value in (("url", keys.url), ("headers", keys.headers), ("body", data)):
         for text in iter_strings(value):
@@ -151,10 +151,10 @@ def _read_mail(section: ConfigSection[NotifyKeys], report: ConfigReport) -> Mail
     entry = section.entries.get("mail")
     if entry is None or "mail" in section.invalid_keys:
         return None
-    inner = read_section(entry.node, MailKeys, report=report, place=entry.value_place)
+    inner = read_section(entry.value_node, MailKeys, report=report, place=entry.value_place)
     for key, what in (("host", "the SMTP server"), ("from", "the sender's address"), ("to", "the addresses")):
         if key not in inner.entries.keys() | inner.invalid_keys:
-            report.add_error(inner.place.with_path(inner.format_key_path(key)), f"missing; write {what}")
+            report.add_error(inner.place.with_key_path(inner.format_key_path(key)), f"missing; write {what}")
     keys = inner.keys
     if bool(keys.user) != bool(keys.password) and not inner.invalid_keys & {"user", "password"}:
         report.add_error(
@@ -163,21 +163,23 @@ def _read_mail(section: ConfigSection[NotifyKeys], report: ConfigReport) -> Mail
     return build_spec(MailSpec, keys, host=keys.host or "", sender=keys.sender or "", to=keys.to)
 
 
-def _check_secrets(receiver: ReceiverSpec, section: ConfigSection[NotifyKeys], report: ConfigReport) -> None:
+def _check_receiver_secrets_file(
+    receiver: ReceiverSpec, section: ConfigSection[NotifyKeys], report: ConfigReport
+) -> None:
     """Report if other users can read a receiver's secrets file, or if a needed secret is not in it."""
     webhook, mail = receiver.webhook, receiver.mail
     parts = () if webhook is None else (webhook.url, dict(webhook.headers), webhook.body)
     needed = list_secret_names((*parts, "" if mail is None else mail.password))
     if (path := receiver.secrets_file) is None:
         if needed:
-            place = section.place.with_path(section.format_key_path("secretsFile"))
+            place = section.place.with_key_path(section.format_key_path("secretsFile"))
             report.add_error(place, f"missing; name the file with the secret {needed[0]}")
         return
     place = section.locate_key("secretsFile")
     name = needed[0] if needed else "NAME"
     to_make = f'make it with: (umask 077; echo "{name} SECRET" > {shlex.quote(path)})'
     file = read_private_file(
-        path, PRIVATE_RULES, FileRequirement.MAY_BE_MISSING, creation_hint=to_make, place=place, report=report
+        path, PRIVATE_FILE_RULES, ToleratedFileFailure.MAY_BE_MISSING, creation_hint=to_make, place=place, report=report
     )
     if file is None:
         return

@@ -27,7 +27,7 @@ ETCD_STARTUP_DEADLINE_S: Final = 120.0
 """The seconds that etcd may take to start. It reads its whole database then."""
 
 
-def with_own_etcd(
+def with_implied_etcd_agent(
     agents: tuple[AgentSection, ...], cluster: ConfigSection[ClusterKeys], hosts: ConfiguredHosts, report: ConfigReport
 ) -> tuple[AgentSection, ...]:
     """Return the agents, preceded by an etcd agent if `clusterConfig.etcd` is set.
@@ -39,20 +39,27 @@ def with_own_etcd(
     entry = cluster.entries["etcd"]
     for agent in agents:
         if agent.agent_type.lower() == KEY_VALUE_STORE.lower():
-            where = entry.key_place.describe_line_relative_to(agent.type_place)
-            report.add_error(agent.type_place, f"clusterConfig.etcd in {where} runs etcd already; remove one of them")
+            where = entry.key_place.describe_line_relative_to(agent.type_place_in_file)
+            report.add_error(
+                agent.type_place_in_file, f"clusterConfig.etcd in {where} runs etcd already; remove one of them"
+            )
             return agents
-    given = read_section(entry.node if cluster.keys.etcd else None, EtcdKeys, report=report, place=entry.value_place)
+    given = read_section(
+        entry.value_node if cluster.keys.etcd else None, EtcdKeys, report=report, place=entry.value_place
+    )
     entries, values = dict(given.entries), {name: value for name, value in vars(given.keys).items() if name != "port"}
     if "port" in entries:
-        entries["ports"] = _to_list_entry(entries.pop("port"), [given.entries["port"].node])
+        entries["ports"] = _to_list_entry(entries.pop("port"), [given.entries["port"].value_node])
         values["ports"] = (given.keys.port,)
-    if "hosts" in entries and not hosts.is_given:
+    if "hosts" in entries and not hosts.has_hosts_key:
         report.add_error(entries.pop("hosts").key_place, "clusterConfig has no hosts; add them there, or remove this")
         values.pop("hosts", None)
-    elif not given.keys.hosts and hosts.is_given:
+    elif not given.keys.hosts and hosts.has_hosts_key:
         values["hosts"] = names = tuple(host.name for host in hosts.specs)
-        nodes = [yaml.ScalarNode(entry.node.tag, name, entry.node.start_mark, entry.node.end_mark) for name in names]
+        nodes = [
+            yaml.ScalarNode(entry.value_node.tag, name, entry.value_node.start_mark, entry.value_node.end_mark)
+            for name in names
+        ]
         entries["hosts"] = _to_list_entry(entry, nodes)
         if len(names) > MAX_ETCD_HOSTS:
             report.add_error(
@@ -61,12 +68,20 @@ def with_own_etcd(
     keys = AgentKeys(**values, use_tls=True, startup_wait_seconds=ETCD_STARTUP_DEADLINE_S)
     section = ConfigSection(keys=keys, entries=entries, invalid_keys=given.invalid_keys, place=entry.value_place)
     return (
-        AgentSection(section=section, agent_type=KEY_VALUE_STORE, type_place=entry.key_place, has_cookie_tls=True),
+        AgentSection(
+            section=section,
+            agent_type=KEY_VALUE_STORE,
+            type_place_in_file=entry.key_place,
+            uses_cookie_derived_tls=True,
+        ),
         *agents,
     )
 
 
 def _to_list_entry(entry: KeyEntry, items: Sequence[yaml.Node]) -> KeyEntry:
     return replace(
-        entry, node=yaml.SequenceNode(entry.node.tag, list(items), entry.node.start_mark, entry.node.end_mark)
+        entry,
+        value_node=yaml.SequenceNode(
+            entry.value_node.tag, list(items), entry.value_node.start_mark, entry.value_node.end_mark
+        ),
     )

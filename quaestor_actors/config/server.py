@@ -38,10 +38,10 @@ def read_server_section(
     entry = section.entries.get(key)
     if entry is None or key in section.invalid_keys:
         return None
-    inner = read_section(entry.node, kind, report=report, place=entry.value_place)
+    inner = read_section(entry.value_node, kind, report=report, place=entry.value_place)
     if "port" not in inner.entries.keys() | inner.invalid_keys:
         report.add_error(
-            entry.value_place.with_path(inner.format_key_path("port")),
+            entry.value_place.with_key_path(inner.format_key_path("port")),
             f"missing; write {{port: {port}}}, or another free port",
         )
     if inner.invalid_keys:

@@ -17,14 +17,14 @@ if TYPE_CHECKING:
     from quaestor_actors.config.keys.agents import AgentSection
     from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
 
-_SIMILARITY_THRESHOLD: Final = 0.8
+_MISSPELT_NAME_SIMILARITY: Final = 0.8
 """The similarity, from 0 to 1, above which a service name counts as a typo of another.
 
 An example is `Greter` for `Greeter`.
 """
 
 
-def read_services(
+def read_services_section(
     balancer: ConfigSection[LoadBalancerKeys], report: ConfigReport
 ) -> tuple[tuple[ServiceSpec, ...], dict[str, PlaceInFile]]:
     """Return each service's balancing settings and its position in the file, and report errors.
@@ -35,8 +35,10 @@ def read_services(
     if entry is None or "services" in balancer.invalid_keys:
         return (), {}
     services, places = [], {}
-    for name, inner in sorted(read_entries(entry.node, None, report=report, path=entry.value_place.path).items()):
-        section = read_section(inner.node, BalancingKeys, report=report, place=inner.value_place)
+    for name, inner in sorted(
+        read_entries(entry.value_node, None, report=report, path=entry.value_place.key_path).items()
+    ):
+        section = read_section(inner.value_node, BalancingKeys, report=report, place=inner.value_place)
         keys = section.keys
         if keys.affinity_key is not None and keys.same_host_first:
             message = "contradicts affinityKey, which chooses the same member from every host; remove one of them"
@@ -71,7 +73,9 @@ def warn_of_unknown_services(
         # The services of agents have no scope.
         if name in offered or "/" in name:
             continue
-        if not has_etcd or get_close_matches(name.lower()[:100], without_settings, n=1, cutoff=_SIMILARITY_THRESHOLD):
+        if not has_etcd or get_close_matches(
+            name.lower()[:100], without_settings, n=1, cutoff=_MISSPELT_NAME_SIMILARITY
+        ):
             other = "another cluster offers it, or it registers itself" if has_etcd else "it registers itself"
             hint = suggest_known_name(name, offered)
             report.warn(place, f"no agent offers this service ({hint}); the keys have no effect unless {other}")

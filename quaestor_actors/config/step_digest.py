@@ -18,7 +18,7 @@ Everybody who can read etcd sees the digest, so trying passwords must be expensi
 """
 
 
-def compute_step_digest(keys: AgentKeys, spec: AgentSpec, *, cluster: str, directory: Path) -> str:
+def compute_one_off_step_digest(keys: AgentKeys, spec: AgentSpec, *, cluster: str, directory: Path) -> str:
     """Return a hash of the program, arguments, environment and user of a one-off step.
 
     etcd holds the hash, so every version must compute the same one.

@@ -7,14 +7,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.checks.ports import is_same_host, normalize_host_name
-from quaestor_actors.config.checks.private_file import FileRequirement, read_private_file
+from quaestor_actors.config.checks.private_file import ToleratedFileFailure, read_private_file
 from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.core.environment import STORE_PASSWORD_VARIABLE, STORE_USER_VARIABLE
-from quaestor_actors.core.etcd.password_file import MAX_BYTES, parse_password
+from quaestor_actors.core.etcd.password_file import MAX_PASSWORD_FILE_BYTES, parse_password
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.spec import KEY_VALUE_STORE, StoreSpec
 from quaestor_actors.util.paths import make_absolute
-from quaestor_actors.util.secret_file import PASSWORD_RULES
+from quaestor_actors.util.secret_file import PASSWORD_FILE_RULES
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -37,10 +37,10 @@ ETCD_MEMBER_KEYS: Final = frozenset({"peerPort", "dataDirectory"})
 Only such an agent has these keys.
 """
 
-Addresses = tuple[tuple[str, int], ...]
+HostPortPairs = tuple[tuple[str, int], ...]
 
 
-def check_store_keys(agent: AgentSection, report: ConfigReport, *, may_be_pinned: bool = False) -> None:
+def reject_misplaced_etcd_keys(agent: AgentSection, report: ConfigReport, *, may_be_pinned: bool = False) -> None:
     """Report etcd's keys as errors on an agent that is not a `KeyValueStore`.
 
     With `may_be_pinned`, `hosts` is allowed, because it may pin the agent to hosts.
@@ -74,14 +74,14 @@ def check_etcd_hosts(agent: AgentSection, report: ConfigReport) -> None:
             section.locate_key("ports"), "with hosts there is one port, the same on all hosts; remove the others"
         )
     # `clusterConfig.etcd` takes all hosts, so that the loss of a disk loses no data.
-    is_default = agent.has_cookie_tls and section.entries["hosts"].key_place == agent.type_place
+    is_default = agent.uses_cookie_derived_tls and section.entries["hosts"].key_place == agent.type_place_in_file
     if len(hosts) % 2 == 0 and not is_default:
         few = len(hosts) - 1
         message = f"{len(hosts)} hosts survive no more failures than {few}; name an odd number of hosts"
         report.warn(section.locate_key("hosts"), message)
 
 
-def list_external_addresses(agent: AgentSection) -> Addresses:
+def list_external_etcd_addresses(agent: AgentSection) -> HostPortPairs:
     """Return the host and port of each endpoint of an external etcd.
 
     Those from `hostName` and `ports` come first, unless only other keys name addresses.
@@ -94,7 +94,7 @@ def list_external_addresses(agent: AgentSection) -> Addresses:
     return deduplicate_addresses([*own, *((host, ports[0]) for host in keys.hosts), *keys.endpoints])
 
 
-def deduplicate_addresses(addresses: Iterable[tuple[str, int]]) -> Addresses:
+def deduplicate_addresses(addresses: Iterable[tuple[str, int]]) -> HostPortPairs:
     """Return host and port pairs without duplicates, compared as text without DNS lookups."""
     kept: dict[tuple[str, int], tuple[str, int]] = {}
     for host, port in addresses:
@@ -107,14 +107,14 @@ def is_address_among(address: tuple[str, int], others: Iterable[tuple[str, int]]
     return any(address[1] == port and is_same_host(address[0], host) for host, port in others)
 
 
-def has_etcd_client() -> bool:
+def is_etcd_client_installed() -> bool:
     """Return whether the client package for etcd is installed."""
     return importlib.util.find_spec("pyetcd") is not None
 
 
-def build_store_spec(
+def build_etcd_store_spec(
     agent: AgentSection,
-    addresses: Addresses,
+    addresses: HostPortPairs,
     *,
     tls: ClientTls,
     directory: Path,
@@ -133,19 +133,19 @@ def build_store_spec(
         environ: the environment of this process, which may hold the user and the password.
         report: collects the errors.
     """
-    if not has_etcd_client():
+    if not is_etcd_client_installed():
         message = "the package etcd-sdk-python is missing; run: pip install 'quaestor-actors[etcd]'"
-        report.add_error(agent.type_place, message)
+        report.add_error(agent.type_place_in_file, message)
     return build_spec(
         StoreSpec,
         agent.section.keys,
         endpoints=addresses,
         tls=tls,
-        password_file=_check_credentials(agent, directory=directory, environ=environ, report=report),
+        password_file=_check_etcd_credentials(agent, directory=directory, environ=environ, report=report),
     )
 
 
-def _check_credentials(
+def _check_etcd_credentials(
     agent: AgentSection, *, directory: Path, environ: Mapping[str, str], report: ConfigReport
 ) -> str | None:
     """Validate etcd's user and password settings, and return the password file's path or None.
@@ -164,13 +164,18 @@ def _check_credentials(
     if keys.store_user is None and not environ.get(STORE_USER_VARIABLE):
         report.add_error(place, f"needs storeUser, or {STORE_USER_VARIABLE} in the environment")
     path = make_absolute(directory / keys.store_password_file)
-    _check_password(path, place=place, report=report)
+    _check_password_file(path, place=place, report=report)
     return path
 
 
-def _check_password(path: str, *, place: PlaceInFile, report: ConfigReport) -> None:
+def _check_password_file(path: str, *, place: PlaceInFile, report: ConfigReport) -> None:
     file = read_private_file(
-        path, PASSWORD_RULES, FileRequirement.MAY_BE_UNREACHABLE, place=place, report=report, max_bytes=MAX_BYTES
+        path,
+        PASSWORD_FILE_RULES,
+        ToleratedFileFailure.MAY_BE_UNREACHABLE,
+        place=place,
+        report=report,
+        max_bytes=MAX_PASSWORD_FILE_BYTES,
     )
     if file is None:
         return
@@ -183,7 +188,7 @@ def _check_password(path: str, *, place: PlaceInFile, report: ConfigReport) -> N
         report.add_error(place, f"the first line of {path} is empty; write the password there")
 
 
-def warn_of_other_stores(
+def warn_of_unused_etcd_addresses(
     stores: Iterable[tuple[PlaceInFile, StoreSpec]],
     *,
     used_stores: Iterable[StoreSpec],

@@ -59,7 +59,7 @@ class Configuration:
         return {path.removeprefix(f"{self.folder.rstrip('/')}/"): path for path in self.files}
 
     @property
-    def contents(self) -> dict[str, bytes]:
+    def contents_with_env_files(self) -> dict[str, bytes]:
         """The content of each configuration file and each `envFile`, by absolute path."""
         return {**self.files, **{name: content for name, content in self.secrets.items() if name.startswith("/")}}
 
@@ -68,7 +68,7 @@ class Configuration:
         is_same_place = (self.folder, self.links) == (other.folder, other.links)
         return is_same_place and (self.digest, self.secrets_digest) == (other.digest, other.secrets_digest)
 
-    def adds_missing_env_file_to(self, other: Configuration) -> bool:
+    def differs_only_by_new_env_file(self, other: Configuration) -> bool:
         """Return whether this configuration equals another one, except that it has an `envFile` that was missing."""
         is_same = (self.folder, self.links, self.digest) == (other.folder, other.links, other.digest)
         return is_same and self.secrets.items() > other.secrets.items()

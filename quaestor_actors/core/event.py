@@ -86,14 +86,14 @@ if TYPE_CHECKING:
         duration_s: float
 
 
-def to_document(event: Event) -> EventJson:
+def encode_event(event: Event) -> EventJson:
     """Convert an event to a JSON dictionary, leaving out the fields that are None."""
     # `asdict` would copy each value, and hundreds of members may change at once.
     document = {field.name: value for field in fields(event) if (value := getattr(event, field.name)) is not None}
     return cast("EventJson", document)
 
 
-def from_document(document: object) -> Event:
+def decode_event(document: object) -> Event:
     """Build an event from its JSON dictionary, ignoring fields that later versions have added.
 
     Raises:

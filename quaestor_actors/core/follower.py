@@ -6,7 +6,7 @@ store has compacted or lost what the watch needs, and when the lease may have en
 Some versions of etcd lose changes of a watch without an error (https://github.com/etcd-io/etcd/issues/18089). So from
 time to time a *check* reads the keys beside the watch. If the watch does not deliver a difference, they are listed.
 
-An owner passes each event to `handle_follower_event`, applies the update to its own copy, and performs what
+An owner passes each event to `handle_key_watcher_event`, applies the update to its own copy, and performs what
 `take_due_requests` returns. It sends ClockAdvanced at the `list_deadlines`.
 """
 
@@ -19,42 +19,42 @@ from typing import Protocol, assert_never
 
 from quaestor_actors.core.store import Deleted, KeyValue, Listing, WatchBatch
 from quaestor_actors.core.store_requests import (
-    CheckKeys,
     ClockAdvanced,
-    FollowingFailed,
     GrantLease,
     KeepLeaseAlive,
     KeyChangesReceived,
-    KeysChecked,
     KeysListed,
-    LeaseFailed,
+    KeysListedForCheck,
+    LeaseConfirmed,
     LeaseGone,
-    LeaseHeld,
+    LeaseRequestFailed,
     ListAllKeys,
+    ListKeysForCheck,
+    ListOrWatchFailed,
     WatchKeys,
 )
 from quaestor_actors.core.table import PersistentMap
 
-FIRST_RETRY_S = 0.05
-MAX_RETRY_S = 0.5
+MIN_ETCD_RETRY_DELAY_S = 0.05
+MAX_ETCD_RETRY_DELAY_S = 0.5
 """The longest delay before a failed request to etcd is retried.
 
-The delay is a fifth of the time for which the store has been away, and at least `FIRST_RETRY_S`. The first delay is
-short, because the next request goes to another endpoint.
+The delay is a fifth of the time for which the store has been away, and at least `MIN_ETCD_RETRY_DELAY_S`. The first
+delay is short, because the next request goes to another endpoint.
 """
 
-REFUSED_RETRY_S = 5.0
+RETRY_DELAY_AFTER_REFUSAL_S = 5.0
 """The seconds before a request is retried after etcd has refused it, as for a wrong password.
 
 Checking a password takes etcd a tenth of a second.
 """
 
-MIN_CHECK_INTERVAL_S = 60.0
-MAX_CHECK_INTERVAL_S = 900.0
-CHECK_INTERVAL_FACTOR = 1000
+MIN_CONSISTENCY_CHECK_INTERVAL_S = 60.0
+MAX_CONSISTENCY_CHECK_INTERVAL_S = 900.0
+CHECK_INTERVAL_TO_DURATION_RATIO = 1000
 """The interval between consistency checks of the keys, as a multiple of the last check's duration.
 
-The interval stays between `MIN_CHECK_INTERVAL_S` and `MAX_CHECK_INTERVAL_S`.
+The interval stays between `MIN_CONSISTENCY_CHECK_INTERVAL_S` and `MAX_CONSISTENCY_CHECK_INTERVAL_S`.
 """
 
 MAX_WATCH_LAG_S = 3.0
@@ -63,23 +63,23 @@ MAX_WATCH_LAG_S = 3.0
 After that, the silent watch counts as having lost the change.
 """
 
-LOST_DATA_REASON = "etcd has lost data"
-LOST_CHANGES_REASON = "etcd has not sent all changes"
+ETCD_LOST_DATA_REASON = "etcd has lost data"
+WATCH_LOST_CHANGES_REASON = "etcd has not sent all changes"
 
-FollowerEvent = (
+KeyWatcherEvent = (
     ClockAdvanced
-    | LeaseHeld
+    | LeaseConfirmed
     | LeaseGone
-    | LeaseFailed
+    | LeaseRequestFailed
     | KeysListed
     | KeyChangesReceived
-    | KeysChecked
-    | FollowingFailed
+    | KeysListedForCheck
+    | ListOrWatchFailed
 )
-FollowerRequest = GrantLease | KeepLeaseAlive | ListAllKeys | WatchKeys | CheckKeys
+KeyWatcherRequest = GrantLease | KeepLeaseAlive | ListAllKeys | WatchKeys | ListKeysForCheck
 
 
-class LeaseRules(Protocol):
+class LeaseSettings(Protocol):
     """The time to live and the renewal interval of an etcd lease, in seconds."""
 
     @property
@@ -87,11 +87,11 @@ class LeaseRules(Protocol):
         """The seconds for which the lease lasts."""
 
     @property
-    def refresh_s(self) -> float:
+    def refresh_interval_s(self) -> float:
         """The seconds between two renewals of the lease."""
 
 
-class FollowerPhase(Enum):
+class KeyWatcherPhase(Enum):
     """Whether the keys in etcd are currently being listed, about to be watched, watched, or neither."""
 
     NONE = auto()
@@ -116,7 +116,7 @@ class LeaseLoss(Enum):
     """
 
 
-FollowerUpdate = Listing | WatchBatch | LeaseLoss | LeaseFailed | FollowingFailed | None
+KeyWatcherUpdate = Listing | WatchBatch | LeaseLoss | LeaseRequestFailed | ListOrWatchFailed | None
 """The update that the caller applies to its copy of etcd's keys after an event.
 
 It is a listing of all keys, a batch of changes, the loss of the lease, a failure, or None.
@@ -128,7 +128,7 @@ class GrantedLease:
     """An etcd lease that this process has been granted."""
 
     number: int
-    ends_at: float
+    expires_at: float
     """The time at which the lease expires, by the local clock.
 
     To be safe, it is counted from before the request.
@@ -150,14 +150,14 @@ class ConsistencyCheck:
     requested_at: float
     revision: int
     """The local revision when the check was requested, or etcd's revision once it has answered."""
-    delivered_keys: PersistentMap[str, bool] = field(default_factory=PersistentMap)
+    keys_delivered_by_watch: PersistentMap[str, bool] = field(default_factory=PersistentMap)
     """The keys whose changes the watch has delivered while the check was waiting for etcd's answer."""
-    missing_keys: frozenset[str] = frozenset()
+    undelivered_keys: frozenset[str] = frozenset()
     """The keys that the check found to differ from etcd, and whose changes the watch has yet to deliver."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class KeyFollower:
+class KeyWatcherState:
     """The state of a watch on etcd's keys below a prefix, and of the lease that goes with it.
 
     Times are seconds of the owner's clock.
@@ -172,7 +172,7 @@ class KeyFollower:
     """The request to grant or renew the lease that etcd has not answered yet, if any."""
     lease_requested_at: float = 0.0
 
-    resumes_watch: bool = False
+    should_resume_broken_watch: bool = False
     """Whether a broken watch resumes at its last revision, instead of listing all keys again.
 
     A consistency check follows. This is for owners that forward each change.
@@ -184,23 +184,23 @@ class KeyFollower:
 
     A current copy may still lack changes that the watch has yet to deliver.
     """
-    phase: FollowerPhase = FollowerPhase.NONE
+    phase: KeyWatcherPhase = KeyWatcherPhase.NONE
     request_number: int = 0
     """The sequence number of the current list or watch request, used to drop answers to older ones."""
-    next_follow_at: float | None = None
+    next_list_or_watch_at: float | None = None
     """The earliest time of the next list or watch request, or None for as soon as the owner allows it."""
 
-    hashes: PersistentMap[str, int] | None = None
+    hashes_by_key: PersistentMap[str, int] | None = None
     """The hash of each key's revision and value, for consistency checks.
 
     It is None if the keys were never listed, and then they are not checked.
     """
-    is_resumed: bool = False
+    was_watch_interrupted: bool = False
     """Whether the watch has been interrupted since the keys were last listed or verified by a check."""
-    checked_revision: int = 0
+    last_consistent_revision: int = 0
     """The etcd revision at which a consistency check last found no difference, or 0 if there is none."""
-    pending_check: ConsistencyCheck | None = None
-    next_check_at: float = 0.0
+    pending_consistency_check: ConsistencyCheck | None = None
+    next_consistency_check_at: float = 0.0
     """The time at which the next consistency check of the keys is due.
 
     While a check waits for undelivered keys, it is the time at which their changes count as lost.
@@ -209,23 +209,23 @@ class KeyFollower:
     outage: StoreOutage | None = None
 
     @property
-    def is_current(self) -> bool:
+    def are_keys_up_to_date(self) -> bool:
         """Whether the local copy of the keys matches etcd, except for changes still on their way."""
         return not self.relist_reason
 
     @property
     def is_watching(self) -> bool:
         """Whether etcd has confirmed the watch on the keys."""
-        return self.phase is FollowerPhase.WATCHING
+        return self.phase is KeyWatcherPhase.WATCHING
 
     @property
-    def is_verified(self) -> bool:
+    def is_watch_verified(self) -> bool:
         """Whether the watch is running, and has passed a consistency check since any interruption."""
-        return self.is_watching and (not self.is_resumed or self.hashes is None)
+        return self.is_watching and (not self.was_watch_interrupted or self.hashes_by_key is None)
 
-    def has_valid_lease(self, now: float, rules: LeaseRules) -> bool:
+    def has_valid_lease(self, now: float, rules: LeaseSettings) -> bool:
         """Return whether the lease is certainly still valid, with a safety margin before its expiry."""
-        return self.lease is not None and now < self.lease.ends_at - compute_lease_margin_s(rules.ttl_s)
+        return self.lease is not None and now < self.lease.expires_at - compute_lease_margin_s(rules.ttl_s)
 
 
 def compute_lease_margin_s(ttl_s: float) -> float:
@@ -239,9 +239,9 @@ def compute_lease_margin_s(ttl_s: float) -> float:
 # Events
 
 
-def handle_follower_event(
-    state: KeyFollower, event: FollowerEvent, now: float, rules: LeaseRules | None = None
-) -> tuple[KeyFollower, FollowerUpdate]:
+def handle_key_watcher_event(
+    state: KeyWatcherState, event: KeyWatcherEvent, now: float, rules: LeaseSettings | None = None
+) -> tuple[KeyWatcherState, KeyWatcherUpdate]:
     """Apply an event, and return the new state and the update for the caller's copy of the keys.
 
     Without `rules`, there is no lease.
@@ -249,30 +249,32 @@ def handle_follower_event(
     match event:
         case ClockAdvanced():
             is_lost = (
-                state.pending_check is not None and state.pending_check.missing_keys and now >= state.next_check_at
+                state.pending_consistency_check is not None
+                and state.pending_consistency_check.undelivered_keys
+                and now >= state.next_consistency_check_at
             )
-            return schedule_relisting(state, LOST_CHANGES_REASON, now) if is_lost else state, None
-        case LeaseHeld() | LeaseGone() | LeaseFailed():
+            return schedule_relisting(state, WATCH_LOST_CHANGES_REASON, now) if is_lost else state, None
+        case LeaseConfirmed() | LeaseGone() | LeaseRequestFailed():
             return (state, None) if rules is None else _handle_lease_event(state, event, now, rules)
         case _ if event.number != state.request_number:
             return state, None
         case KeysListed():
             return _apply_listing(state, event.listing, now), event.listing
         case KeyChangesReceived() if not event.batch.events and event.batch.revision < state.revision:
-            return schedule_relisting(state, LOST_DATA_REASON, now + FIRST_RETRY_S), None
+            return schedule_relisting(state, ETCD_LOST_DATA_REASON, now + MIN_ETCD_RETRY_DELAY_S), None
         case KeyChangesReceived():
             return _apply_watch_batch(state, event.batch, now)
-        case KeysChecked():
-            return state if state.pending_check is None else _apply_check_result(
-                state, state.pending_check, event.listing, now
+        case KeysListedForCheck():
+            return state if state.pending_consistency_check is None else _apply_consistency_check_result(
+                state, state.pending_consistency_check, event.listing, now
             ), None
-        case FollowingFailed(is_compacted=True):
-            return schedule_relisting(state, event.reason, now + FIRST_RETRY_S), None
-        case FollowingFailed():
+        case ListOrWatchFailed(is_compacted=True):
+            return schedule_relisting(state, event.reason, now + MIN_ETCD_RETRY_DELAY_S), None
+        case ListOrWatchFailed():
             state = with_outage(state, event.reason, now)
             at = now + compute_retry_delay_s(state, now, is_refused=event.is_refused)
             # A store that has lost its data may have reached its previous revision again.
-            return schedule_watch_resumption(state, at) if state.resumes_watch else schedule_relisting(
+            return schedule_watch_resumption(state, at) if state.should_resume_broken_watch else schedule_relisting(
                 state, event.reason, at
             ), event
         case _:
@@ -280,8 +282,8 @@ def handle_follower_event(
 
 
 def _handle_lease_event(
-    state: KeyFollower, event: LeaseHeld | LeaseGone | LeaseFailed, now: float, rules: LeaseRules
-) -> tuple[KeyFollower, FollowerUpdate]:
+    state: KeyWatcherState, event: LeaseConfirmed | LeaseGone | LeaseRequestFailed, now: float, rules: LeaseSettings
+) -> tuple[KeyWatcherState, KeyWatcherUpdate]:
     request, asked_at = (
         state.pending_lease_request,
         now if state.pending_lease_request is None else state.lease_requested_at,
@@ -289,19 +291,19 @@ def _handle_lease_event(
     state = replace(
         state,
         pending_lease_request=None,
-        is_lease_healthy=not isinstance(event, LeaseFailed),
+        is_lease_healthy=not isinstance(event, LeaseRequestFailed),
         next_lease_request_at=now,
     )
     match event:
-        case LeaseHeld() if isinstance(request, KeepLeaseAlive) and state.lease is None:
+        case LeaseConfirmed() if isinstance(request, KeepLeaseAlive) and state.lease is None:
             # A write has found meanwhile that the lease has ended.
             return state, None
-        case LeaseHeld():
+        case LeaseConfirmed():
             is_late = state.lease is not None and not state.has_valid_lease(now, rules)
             # The lease may have been granted under another configuration.
-            lease = GrantedLease(number=event.lease, ends_at=asked_at + min(event.ttl_s, rules.ttl_s))
+            lease = GrantedLease(number=event.lease, expires_at=asked_at + min(event.ttl_s, rules.ttl_s))
             # A slow answer does not delay the next request.
-            state = replace(state, lease=lease, next_lease_request_at=max(now, asked_at + rules.refresh_s))
+            state = replace(state, lease=lease, next_lease_request_at=max(now, asked_at + rules.refresh_interval_s))
             return (
                 (schedule_relisting(state, "the lease may have ended", now), LeaseLoss.POSSIBLE)
                 if is_late
@@ -309,17 +311,17 @@ def _handle_lease_event(
             )
         case LeaseGone():
             return lose_lease(state, event.lease, now)
-        case LeaseFailed():
+        case LeaseRequestFailed():
             state = with_outage(state, event.reason, now)
             delay_s = compute_retry_delay_s(state, now, is_refused=event.is_refused)
             # A request without an answer has taken some time itself.
-            at = now + delay_s if event.is_refused else max(now + FIRST_RETRY_S, asked_at + delay_s)
+            at = now + delay_s if event.is_refused else max(now + MIN_ETCD_RETRY_DELAY_S, asked_at + delay_s)
             return replace(state, next_lease_request_at=at), event
         case _:
             assert_never(event)
 
 
-def lose_lease(state: KeyFollower, lease: int, now: float) -> tuple[KeyFollower, FollowerUpdate]:
+def lose_lease(state: KeyWatcherState, lease: int, now: float) -> tuple[KeyWatcherState, KeyWatcherUpdate]:
     """Handle etcd's answer that a lease has ended, and return the new state and the caller's update."""
     if state.lease is None or state.lease.number != lease:
         return state, None
@@ -330,73 +332,81 @@ def lose_lease(state: KeyFollower, lease: int, now: float) -> tuple[KeyFollower,
     return schedule_relisting(state, "the lease has ended", now), LeaseLoss.CERTAIN
 
 
-def _apply_listing(state: KeyFollower, listing: Listing, now: float) -> KeyFollower:
+def _apply_listing(state: KeyWatcherState, listing: Listing, now: float) -> KeyWatcherState:
     return replace(
         state,
         revision=listing.revision,
         relist_reason="",
-        phase=FollowerPhase.NONE,
-        next_follow_at=None,
-        hashes=PersistentMap[str, int]().with_changes(_hash_entries(listing.entries)),
-        is_resumed=False,
-        checked_revision=listing.revision,
-        next_check_at=now + MIN_CHECK_INTERVAL_S,
+        phase=KeyWatcherPhase.NONE,
+        next_list_or_watch_at=None,
+        hashes_by_key=PersistentMap[str, int]().with_changes(_hash_entries(listing.entries)),
+        was_watch_interrupted=False,
+        last_consistent_revision=listing.revision,
+        next_consistency_check_at=now + MIN_CONSISTENCY_CHECK_INTERVAL_S,
     )
 
 
-def _apply_watch_batch(state: KeyFollower, batch: WatchBatch, now: float) -> tuple[KeyFollower, WatchBatch]:
-    if state.resumes_watch and batch.events and batch.events[0].mod_revision <= state.revision:
+def _apply_watch_batch(state: KeyWatcherState, batch: WatchBatch, now: float) -> tuple[KeyWatcherState, WatchBatch]:
+    if state.should_resume_broken_watch and batch.events and batch.events[0].mod_revision <= state.revision:
         batch = replace(batch, events=tuple(each for each in batch.events if each.mod_revision > state.revision))
     if not batch.events:
-        return replace(state, phase=FollowerPhase.WATCHING), batch
-    changes, check = _hash_entries(batch.events), state.pending_check
+        return replace(state, phase=KeyWatcherPhase.WATCHING), batch
+    changes, check = _hash_entries(batch.events), state.pending_consistency_check
     state = replace(
         state,
-        phase=FollowerPhase.WATCHING,
+        phase=KeyWatcherPhase.WATCHING,
         # Not the batch's own revision: a watch that is catching up may not have delivered everything up to it.
         revision=max(state.revision, batch.events[-1].mod_revision),
-        hashes=None if state.hashes is None else state.hashes.with_changes(changes),
+        hashes_by_key=None if state.hashes_by_key is None else state.hashes_by_key.with_changes(changes),
     )
     if check is None:
         return state, batch
-    if check.missing_keys:
-        return _await_missing_keys(
-            state, replace(check, missing_keys=check.missing_keys.difference(changes)), now
+    if check.undelivered_keys:
+        return _finish_check_or_await_keys(
+            state, replace(check, undelivered_keys=check.undelivered_keys.difference(changes)), now
         ), batch
     return replace(
         state,
-        pending_check=replace(check, delivered_keys=check.delivered_keys.with_changes(dict.fromkeys(changes, True))),
+        pending_consistency_check=replace(
+            check, keys_delivered_by_watch=check.keys_delivered_by_watch.with_changes(dict.fromkeys(changes, True))
+        ),
     ), batch
 
 
-def _apply_check_result(
-    state: KeyFollower, check: ConsistencyCheck, listing: Listing | None, now: float
-) -> KeyFollower:
+def _apply_consistency_check_result(
+    state: KeyWatcherState, check: ConsistencyCheck, listing: Listing | None, now: float
+) -> KeyWatcherState:
     if listing is None:
-        return _await_missing_keys(state, check, now)
+        return _finish_check_or_await_keys(state, check, now)
     if listing.revision < check.revision:
-        return schedule_relisting(state, LOST_DATA_REASON, now)
-    known, found = state.hashes or PersistentMap(), _hash_entries(listing.entries)
+        return schedule_relisting(state, ETCD_LOST_DATA_REASON, now)
+    known, found = state.hashes_by_key or PersistentMap(), _hash_entries(listing.entries)
     differing = {key for key in {*known, *found} if known.get(key) != found.get(key)}
     # The watch may be ahead of the answer. Such keys are left to the next check.
-    missing = frozenset(differing.difference(check.delivered_keys))
-    state = replace(state, checked_revision=0 if differing else listing.revision)
-    return _await_missing_keys(state, replace(check, revision=listing.revision, missing_keys=missing), now)
+    missing = frozenset(differing.difference(check.keys_delivered_by_watch))
+    state = replace(state, last_consistent_revision=0 if differing else listing.revision)
+    return _finish_check_or_await_keys(state, replace(check, revision=listing.revision, undelivered_keys=missing), now)
 
 
-def _await_missing_keys(state: KeyFollower, check: ConsistencyCheck, now: float) -> KeyFollower:
+def _finish_check_or_await_keys(state: KeyWatcherState, check: ConsistencyCheck, now: float) -> KeyWatcherState:
     """Finish an answered consistency check, or keep it pending until the watch delivers its keys.
 
     It is over when no key is missing, or when one can no longer be delivered.
     """
-    if not check.missing_keys:
+    if not check.undelivered_keys:
         interval_s = min(
-            max(MIN_CHECK_INTERVAL_S, CHECK_INTERVAL_FACTOR * (now - check.requested_at)), MAX_CHECK_INTERVAL_S
+            max(MIN_CONSISTENCY_CHECK_INTERVAL_S, CHECK_INTERVAL_TO_DURATION_RATIO * (now - check.requested_at)),
+            MAX_CONSISTENCY_CHECK_INTERVAL_S,
         )
-        return replace(state, pending_check=None, next_check_at=now + interval_s, is_resumed=False)
+        return replace(
+            state,
+            pending_consistency_check=None,
+            next_consistency_check_at=now + interval_s,
+            was_watch_interrupted=False,
+        )
     if state.revision >= check.revision:
-        return schedule_relisting(state, LOST_CHANGES_REASON, now)
-    return replace(state, pending_check=check, next_check_at=now + MAX_WATCH_LAG_S)
+        return schedule_relisting(state, WATCH_LOST_CHANGES_REASON, now)
+    return replace(state, pending_consistency_check=check, next_consistency_check_at=now + MAX_WATCH_LAG_S)
 
 
 def _hash_entries(entries: Iterable[KeyValue | Deleted]) -> dict[str, int | None]:
@@ -404,7 +414,7 @@ def _hash_entries(entries: Iterable[KeyValue | Deleted]) -> dict[str, int | None
     return {each.key: hash((each.mod_revision, each.value)) if isinstance(each, KeyValue) else None for each in entries}
 
 
-def schedule_relisting(state: KeyFollower, reason: str, at: float) -> KeyFollower:
+def schedule_relisting(state: KeyWatcherState, reason: str, at: float) -> KeyWatcherState:
     """Return the state with a new listing of all keys scheduled for the time `at` or later.
 
     Late answers to earlier requests about the keys are dropped.
@@ -412,22 +422,27 @@ def schedule_relisting(state: KeyFollower, reason: str, at: float) -> KeyFollowe
     return replace(_interrupt_watch(state, at), relist_reason=reason)
 
 
-def schedule_watch_resumption(state: KeyFollower, at: float) -> KeyFollower:
+def schedule_watch_resumption(state: KeyWatcherState, at: float) -> KeyWatcherState:
     """Return the state with a new watch from the known revision scheduled for the time `at` or later.
 
     A consistency check follows the new watch.
     """
-    return replace(_interrupt_watch(state, at), is_resumed=True, checked_revision=0, next_check_at=at)
+    return replace(
+        _interrupt_watch(state, at),
+        was_watch_interrupted=True,
+        last_consistent_revision=0,
+        next_consistency_check_at=at,
+    )
 
 
-def _interrupt_watch(state: KeyFollower, at: float) -> KeyFollower:
-    next_follow_at = at if state.next_follow_at is None else max(at, state.next_follow_at)
+def _interrupt_watch(state: KeyWatcherState, at: float) -> KeyWatcherState:
+    next_follow_at = at if state.next_list_or_watch_at is None else max(at, state.next_list_or_watch_at)
     return replace(
         state,
-        phase=FollowerPhase.NONE,
+        phase=KeyWatcherPhase.NONE,
         request_number=state.request_number + 1,
-        next_follow_at=next_follow_at,
-        pending_check=None,
+        next_list_or_watch_at=next_follow_at,
+        pending_consistency_check=None,
     )
 
 
@@ -435,8 +450,8 @@ def _interrupt_watch(state: KeyFollower, at: float) -> KeyFollower:
 
 
 def take_due_requests(
-    state: KeyFollower, now: float, rules: LeaseRules | None = None, *, may_list: bool = True
-) -> tuple[KeyFollower, list[FollowerRequest]]:
+    state: KeyWatcherState, now: float, rules: LeaseSettings | None = None, *, may_list: bool = True
+) -> tuple[KeyWatcherState, list[KeyWatcherRequest]]:
     """Return the new state and the requests that are now due to be sent to etcd.
 
     Args:
@@ -445,54 +460,62 @@ def take_due_requests(
         rules: the lease's settings, or None if no lease is requested or kept alive.
         may_list: whether the keys may be listed now. If not, the listing waits for a later call.
     """
-    requests: list[FollowerRequest] = []
+    requests: list[KeyWatcherRequest] = []
     if rules is not None and state.pending_lease_request is None and now >= state.next_lease_request_at:
         asked = GrantLease(ttl_s=rules.ttl_s) if state.lease is None else KeepLeaseAlive(lease=state.lease.number)
         state = replace(state, pending_lease_request=asked, lease_requested_at=now)
         requests.append(asked)
-    if state.next_follow_at is not None and now >= state.next_follow_at:
-        state = replace(state, next_follow_at=None)
-    if state.phase is FollowerPhase.NONE and state.next_follow_at is None and (may_list or state.is_current):
+    if state.next_list_or_watch_at is not None and now >= state.next_list_or_watch_at:
+        state = replace(state, next_list_or_watch_at=None)
+    if (
+        state.phase is KeyWatcherPhase.NONE
+        and state.next_list_or_watch_at is None
+        and (may_list or state.are_keys_up_to_date)
+    ):
         state = replace(
             state,
-            phase=FollowerPhase.LISTING if state.relist_reason else FollowerPhase.BEGINNING,
+            phase=KeyWatcherPhase.LISTING if state.relist_reason else KeyWatcherPhase.BEGINNING,
             request_number=state.request_number + 1,
         )
         # etcd may drop a deletion at the revision of a compaction, and still accept a watch from there. One from a
         # revision earlier fails instead.
-        first = max(1, state.revision) if state.is_resumed else state.revision + 1
+        first = max(1, state.revision) if state.was_watch_interrupted else state.revision + 1
         requests.append(
             ListAllKeys(number=state.request_number)
             if state.relist_reason
             else WatchKeys(number=state.request_number, from_revision=first)
         )
-    elif _may_check(state) and now >= state.next_check_at:
-        state = replace(state, pending_check=ConsistencyCheck(requested_at=now, revision=state.revision))
-        requests.append(CheckKeys(number=state.request_number, unless_revision=state.checked_revision))
+    elif _can_start_consistency_check(state) and now >= state.next_consistency_check_at:
+        state = replace(state, pending_consistency_check=ConsistencyCheck(requested_at=now, revision=state.revision))
+        requests.append(
+            ListKeysForCheck(number=state.request_number, skip_if_at_revision=state.last_consistent_revision)
+        )
     return state, requests
 
 
-def list_deadlines(state: KeyFollower, rules: LeaseRules | None = None) -> list[float]:
+def list_deadlines(state: KeyWatcherState, rules: LeaseSettings | None = None) -> list[float]:
     """Return the times at which the state machine needs a `ClockAdvanced` event.
 
     Call this after `take_due_requests`, with the same rules.
     """
-    times = [] if state.next_follow_at is None else [state.next_follow_at]
+    times = [] if state.next_list_or_watch_at is None else [state.next_list_or_watch_at]
     if rules is not None and state.pending_lease_request is None:
         times.append(state.next_lease_request_at)
-    if _may_check(state) or (state.pending_check is not None and state.pending_check.missing_keys):
-        times.append(state.next_check_at)
+    if _can_start_consistency_check(state) or (
+        state.pending_consistency_check is not None and state.pending_consistency_check.undelivered_keys
+    ):
+        times.append(state.next_consistency_check_at)
     return times
 
 
-def _may_check(state: KeyFollower) -> bool:
-    return state.is_watching and state.hashes is not None and state.pending_check is None
+def _can_start_consistency_check(state: KeyWatcherState) -> bool:
+    return state.is_watching and state.hashes_by_key is not None and state.pending_consistency_check is None
 
 
 # Outages of the store
 
 
-def with_outage(state: KeyFollower, reason: str, now: float) -> KeyFollower:
+def with_outage(state: KeyWatcherState, reason: str, now: float) -> KeyWatcherState:
     """Return the state with an etcd outage recorded after a failed request.
 
     The request may also be a write of the owner.
@@ -500,18 +523,18 @@ def with_outage(state: KeyFollower, reason: str, now: float) -> KeyFollower:
     return replace(state, outage=StoreOutage(since=now if state.outage is None else state.outage.since, reason=reason))
 
 
-def clear_resolved_outage(state: KeyFollower) -> KeyFollower:
+def clear_resolved_outage(state: KeyWatcherState) -> KeyWatcherState:
     """Return the state with the etcd outage cleared, if the lease and the watch work again.
 
     Call this while the owner's writes succeed.
     """
-    is_over = state.outage is not None and state.is_lease_healthy and state.is_verified
+    is_over = state.outage is not None and state.is_lease_healthy and state.is_watch_verified
     return replace(state, outage=None) if is_over else state
 
 
-def compute_retry_delay_s(state: KeyFollower, now: float, *, is_refused: bool) -> float:
+def compute_retry_delay_s(state: KeyWatcherState, now: float, *, is_refused: bool) -> float:
     """Return the seconds to wait before a failed request to etcd is retried."""
     if is_refused:
-        return REFUSED_RETRY_S
+        return RETRY_DELAY_AFTER_REFUSAL_S
     away_s = 0.0 if state.outage is None else now - state.outage.since
-    return min(max(FIRST_RETRY_S, away_s / 5), MAX_RETRY_S)
+    return min(max(MIN_ETCD_RETRY_DELAY_S, away_s / 5), MAX_ETCD_RETRY_DELAY_S)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ipaddress
 from dataclasses import dataclass, field
 
-UNIX_SCHEME = "unix:"
+UNIX_SOCKET_PREFIX = "unix:"
 """The prefix of a host name that is the path of a Unix socket."""
 
 
@@ -14,7 +14,7 @@ def join_address(host: str, port: int) -> str:
 
     An IPv6 address gets its brackets, and a Unix socket has no port.
     """
-    if host.startswith(UNIX_SCHEME):
+    if host.startswith(UNIX_SOCKET_PREFIX):
         return host
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 

@@ -13,7 +13,7 @@ class MemberName(NamedTuple):
 
     Such a text names no member.
     """
-    suffix: str
+    number_text: str
     """The text after the slash, which is the member's number or the `*` of a selector.
 
     It is the whole text if there is no slash.
@@ -33,7 +33,7 @@ class MemberName(NamedTuple):
     @property
     def number(self) -> int:
         """The member's number within its agent, from 1. A selector without a number raises a ValueError."""
-        return int(self.suffix)
+        return int(self.number_text)
 
     def __str__(self) -> str:
-        return f"{self.agent}/{self.suffix}"
+        return f"{self.agent}/{self.number_text}"

@@ -6,15 +6,15 @@ from dataclasses import dataclass
 
 from quaestor_actors.core.wire_message import WireMessage
 
-MAX_REPLACED_ADDRESSES = 16
-"""The maximum number of addresses of old processes that one `OfferQuestion` lists.
+MAX_REPLACED_ADDRESSES_PER_QUERY = 16
+"""The maximum number of addresses of old processes that one `SuccessorOfferQuery` lists.
 
 They stand for all members of their agent.
 """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OfferQuestion(WireMessage):
+class SuccessorOfferQuery(WireMessage):
     """Asks a balancer whether it offers a new process to all clients that get the ones it replaces.
 
     The answer is an *objection*: a text that says where they do not, or an empty one.
@@ -30,12 +30,12 @@ class OfferQuestion(WireMessage):
 ServiceAddress = tuple[str, str]
 """A pair of a service's name and the `host:port` of one of its locations."""
 
-DEPARTED_MEMBERS_ADDRESS = ""
+DEPARTED_MEMBERS_PSEUDO_ADDRESS = ""
 """The pseudo-address under which the recent calls of members that have left a service are counted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CountedCalls(WireMessage):
+class LocationCallCounts(WireMessage):
     """The numbers of finished and failed calls that one balancer has counted for a location.
 
     All counts are 0 if the balancer does not know the location.

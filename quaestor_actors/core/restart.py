@@ -49,7 +49,7 @@ class Intensity:
     limit: int
     period_s: float
 
-    def filter_recent(self, restarts: tuple[float, ...], now: float) -> tuple[float, ...]:
+    def filter_recent_restarts(self, restarts: tuple[float, ...], now: float) -> tuple[float, ...]:
         """Return the times of the restarts that are within the period."""
         return tuple(at for at in restarts if at > now - self.period_s)
 
@@ -92,12 +92,12 @@ def derive_random_for_name(draw: float, name: str) -> float:
     return (draw + zlib.crc32(name.encode()) / 2**32) % 1.0
 
 
-MAX_TAKEOVER_GAP_S = 10.0
+MAX_LEASE_TAKEOVER_GAP_S = 10.0
 """The longest time between two takeovers of an etcd lease that still counts towards a crash loop.
 
 It exceeds every delay before a restart. A process that has lived this long, or as long as a lease, has worked.
 """
-CRASH_LOOP_TAKEOVERS = 5
+MIN_TAKEOVERS_FOR_CRASH_LOOP = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,15 +118,15 @@ class Takeovers:
         """The seconds from the first to the last takeover of the lease in this series."""
         return self.last_at - self.first_at
 
-    def add(self, now: float, ttl_s: float) -> Takeovers:
+    def with_takeover(self, now: float, ttl_s: float) -> Takeovers:
         """Return the series with another takeover of the lease counted at `now`.
 
         After a longer gap, or a reboot, a new series begins.
         """
-        if self.count and 0 <= now - self.last_at <= min(ttl_s, MAX_TAKEOVER_GAP_S):
+        if self.count and 0 <= now - self.last_at <= min(ttl_s, MAX_LEASE_TAKEOVER_GAP_S):
             return Takeovers(self.count + 1, self.first_at, now)
         return Takeovers(1, now, now)
 
     def is_crash_loop(self, ttl_s: float) -> bool:
         """Return whether a series of short-lived processes has kept the lease alive for longer than its TTL."""
-        return self.count >= CRASH_LOOP_TAKEOVERS and self.duration_s > ttl_s
+        return self.count >= MIN_TAKEOVERS_FOR_CRASH_LOOP and self.duration_s > ttl_s

@@ -18,7 +18,7 @@ NO_REVISION = -1
 _OFFSET_PATTERN = re.compile("[0-9]{1,18}")
 
 
-def read_offset(entry: KeyValue | Deleted | None) -> int:
+def parse_revision_offset(entry: KeyValue | Deleted | None) -> int:
     """Return the revision offset that an etcd key holds, or 0 if the key is missing or invalid.
 
     It is invalid if another program has overwritten it.
@@ -26,7 +26,7 @@ def read_offset(entry: KeyValue | Deleted | None) -> int:
     return int(entry.value) if isinstance(entry, KeyValue) and _OFFSET_PATTERN.fullmatch(entry.value) else 0
 
 
-def to_revision(number: int, offset: int) -> int:
+def to_etcd_revision(number: int, offset: int) -> int:
     """Convert a revision that a user has seen back to etcd's own, by subtracting the offset.
 
     Return `NO_REVISION` if the number is from before the last restore.
@@ -34,7 +34,7 @@ def to_revision(number: int, offset: int) -> int:
     return number - offset if number > offset else NO_REVISION
 
 
-def choose_offset(now: float, highest: int) -> int:
+def choose_revision_offset(now: float, highest: int) -> int:
     """Choose the revision offset for a restored etcd, above all revisions that users have seen.
 
     It is the time in microseconds, unless a number is known to be higher.

@@ -53,7 +53,7 @@ class ActorState(StrEnum):
     """The supervisor no longer restarts the actor."""
 
 
-class HostPresence(StrEnum):
+class HostConnectionState(StrEnum):
     """The state of this host's connection to a host of the cluster."""
 
     HERE = "here"
@@ -135,7 +135,7 @@ class LocationEventState(StrEnum):
     """An xDS client rejects the service's resources."""
 
 
-class GroupEventState(StrEnum):
+class PeerGroupEventState(StrEnum):
     """The states that events report for a peer group, other than the name of a new leader."""
 
     JOINED = "joined"
@@ -160,7 +160,7 @@ class ClusterPhase(StrEnum):
     STOPPED = "stopped"
 
 
-class PlanVerb(StrEnum):
+class PlanActionKind(StrEnum):
     """The kind of an action in the plan of a configuration change, such as start, stop or replace."""
 
     START = "start"

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from quaestor_actors.core.store import NO_LEASE, Condition, Listing, Operation, WatchBatch
 
 
-def compute_refresh_interval_s(ttl_s: float) -> float:
+def compute_lease_renewal_interval_s(ttl_s: float) -> float:
     """Return the seconds between two renewals of a lease, which is a fifth of its TTL, and 1 at most."""
     return min(1.0, ttl_s / 5)
 
@@ -25,7 +25,7 @@ class ClockAdvanced:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LeaseHeld:
+class LeaseConfirmed:
     """The event that etcd has granted or renewed the lease."""
 
     lease: int
@@ -41,7 +41,7 @@ class LeaseGone:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LeaseFailed:
+class LeaseRequestFailed:
     """The event that a request to grant or renew the lease has failed or got no answer."""
 
     reason: str
@@ -66,10 +66,10 @@ class KeyChangesReceived:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class KeysChecked:
+class KeysListedForCheck:
     """The event that carries etcd's current keys, for a consistency check of the local copy.
 
-    It answers `CheckKeys`.
+    It answers `ListKeysForCheck`.
     """
 
     number: int
@@ -78,7 +78,7 @@ class KeysChecked:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class FollowingFailed:
+class ListOrWatchFailed:
     """The event that listing or checking etcd's keys has failed, or that the watch on them has ended."""
 
     number: int
@@ -89,7 +89,7 @@ class FollowingFailed:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class WriteDone:
+class KeyWriteSucceeded:
     """The event that etcd has performed all puts and deletions of a `WriteKeys` request."""
 
     lease: int
@@ -102,7 +102,7 @@ class WriteDone:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class WriteFailed:
+class KeyWriteFailed:
     """The event that a `WriteKeys` request has failed, possibly after some or all of its changes."""
 
     keys: tuple[str, ...]
@@ -113,7 +113,7 @@ class WriteFailed:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StoreChanged:
+class TransactionFinished:
     """The event that etcd has answered a transaction, whether or not its conditions held.
 
     The watch delivers the current content.
@@ -125,7 +125,7 @@ class StoreChanged:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ChangeFailed:
+class TransactionFailed:
     """The event that a transaction got an error instead of an answer, though etcd may have applied it."""
 
     number: int
@@ -139,14 +139,14 @@ class ChangeFailed:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GrantLease:
-    """A request for a new lease, answered by `LeaseHeld` or `LeaseFailed`."""
+    """A request for a new lease, answered by `LeaseConfirmed` or `LeaseRequestFailed`."""
 
     ttl_s: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeepLeaseAlive:
-    """A request to renew a lease, answered by `LeaseHeld`, `LeaseGone` or `LeaseFailed`."""
+    """A request to renew a lease, answered by `LeaseConfirmed`, `LeaseGone` or `LeaseRequestFailed`."""
 
     lease: int
 
@@ -165,7 +165,7 @@ class RevokeLease:
 class ListAllKeys:
     """A request to list all keys below the watched prefix.
 
-    It is answered by `KeysListed` or `FollowingFailed`.
+    It is answered by `KeysListed` or `ListOrWatchFailed`.
 
     It ends the previous list or watch.
     """
@@ -177,7 +177,7 @@ class ListAllKeys:
 class WatchKeys:
     """A request to watch the keys for changes from a given revision on.
 
-    It is answered by any number of `KeyChangesReceived`, and finally by `FollowingFailed`.
+    It is answered by any number of `KeyChangesReceived`, and finally by `ListOrWatchFailed`.
 
     It ends the previous list or watch.
     """
@@ -187,16 +187,16 @@ class WatchKeys:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CheckKeys:
+class ListKeysForCheck:
     """A request to list all keys while the watch continues, to detect changes that the watch has lost.
 
     The watch is the one with the same request number.
 
-    It is answered by `KeysChecked` or `FollowingFailed`.
+    It is answered by `KeysListedForCheck` or `ListOrWatchFailed`.
     """
 
     number: int
-    unless_revision: int
+    skip_if_at_revision: int
     """The revision of the last check. If etcd is still at this revision, the listing is skipped."""
 
 
@@ -204,7 +204,7 @@ class CheckKeys:
 class WriteKeys:
     """A request to delete some keys in etcd, and then to put others under the lease.
 
-    It is answered by `WriteDone` or `WriteFailed`.
+    It is answered by `KeyWriteSucceeded` or `KeyWriteFailed`.
     """
 
     lease: int
@@ -218,7 +218,7 @@ class WriteKeys:
 class ChangeStore:
     """A request to run one conditional transaction in etcd.
 
-    It is answered by `StoreChanged` or `ChangeFailed`; the latter if a put's lease has ended.
+    It is answered by `TransactionFinished` or `TransactionFailed`; the latter if a put's lease has ended.
     """
 
     number: int
@@ -226,4 +226,6 @@ class ChangeStore:
     conditions: tuple[Condition, ...]
 
 
-StoreRequest = GrantLease | KeepLeaseAlive | RevokeLease | ListAllKeys | WatchKeys | CheckKeys | WriteKeys | ChangeStore
+StoreRequest = (
+    GrantLease | KeepLeaseAlive | RevokeLease | ListAllKeys | WatchKeys | ListKeysForCheck | WriteKeys | ChangeStore
+)

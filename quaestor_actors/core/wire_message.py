@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import MISSING, dataclass, fields, is_dataclass
 from typing import Any, TypeGuard
 
-PROTOCOL_CAPABILITY = "Quaestor Protocol"
+PROTOCOL_VERSIONS_CAPABILITY = "Quaestor Protocol"
 """The name of the Thespian capability in which a host announces its range of protocol versions."""
 
 OLDEST_PROTOCOL_VERSION, NEWEST_PROTOCOL_VERSION = 1, 3
@@ -69,7 +69,7 @@ def fill_missing_fields(part: object) -> None:
                 object.__setattr__(part, field.name, default)
 
 
-def explain_version_mismatch(versions: object) -> str:
+def explain_protocol_mismatch(versions: object) -> str:
     """Return why another host's protocol versions are incompatible, or an empty string if they fit.
 
     Args:
@@ -84,7 +84,7 @@ def explain_version_mismatch(versions: object) -> str:
     )
 
 
-def find_newest_version(versions: object) -> int:
+def find_newest_protocol_version(versions: object) -> int:
     """Return the newest protocol version that a host supports, given the range that it announces."""
     return versions[1] if _is_version_range(versions) else OLDEST_PROTOCOL_VERSION
 

@@ -7,29 +7,29 @@ import unicodedata
 from dataclasses import dataclass, field
 from typing import Final
 
-from quaestor_actors.core.agent.known_programs import recognise_command, recognise_image
+from quaestor_actors.core.agent.known_programs import detect_single_instance_image, detect_single_instance_program
 from quaestor_actors.core.placeholders import fill_address_placeholders
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER
 from quaestor_actors.importing.references import has_placeholders
-from quaestor_actors.importing.source import Origin, SourceFiles
+from quaestor_actors.importing.source import SourceFiles, SourceLine
 
-MAX_AGENTS: Final = 5000
+MAX_IMPORTED_AGENTS: Final = 5000
 
-_MAX_NAME_LENGTH: Final = 55
+_MAX_AGENT_NAME_LENGTH: Final = 55
 """The maximum length of an imported agent's name.
 
 It leaves space for a number within the 60 characters of a name.
 """
 
-Value = str | float | bool | list[str] | dict[str, str]
+ConfigValue = str | float | bool | list[str] | dict[str, str]
 
 
 @dataclass(frozen=True, slots=True)
 class ImportedValue:
     """An imported configuration value, with the source line that it comes from."""
 
-    value: Value
-    origin: Origin | None = None
+    value: ConfigValue
+    origin: SourceLine | None = None
     """The source line of the value, or None if the value is a default of the other tool."""
 
 
@@ -40,19 +40,19 @@ class TranslationWarning:
     It omits the value, which may be secret.
     """
 
-    origin: Origin
+    origin: SourceLine
     setting: str
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
-class Dependency:
+class ImportedDependency:
     """An imported agent's dependency on another program in the source configuration."""
 
     program: str
     condition: str
     setting: str
-    origin: Origin
+    origin: SourceLine
 
 
 @dataclass(slots=True, eq=False)
@@ -60,68 +60,70 @@ class ImportedAgent:
     """An agent that was translated from a program in another tool's configuration."""
 
     name: str
-    origin: Origin
+    origin: SourceLine
     program: str = ""
     """The program's name in the other tool's configuration. Several agents may come from one program."""
     image: str = ""
     """The container image of the imported program, or an empty string if it has none."""
-    keys: dict[str, ImportedValue] = field(default_factory=dict)
-    variables: dict[str, ImportedValue] = field(default_factory=dict)
-    dependencies: list[Dependency] = field(default_factory=list)
+    config_keys: dict[str, ImportedValue] = field(default_factory=dict)
+    environment_variables: dict[str, ImportedValue] = field(default_factory=dict)
+    dependencies: list[ImportedDependency] = field(default_factory=list)
     warnings: list[TranslationWarning] = field(default_factory=list)
 
-    def set(self, key: str, value: Value, origin: Origin | None = None) -> None:
+    def set_key(self, key: str, value: ConfigValue, origin: SourceLine | None = None) -> None:
         """Set one of the agent's configuration keys, and record the source line of the value."""
-        self.keys[key] = ImportedValue(value, origin)
+        self.config_keys[key] = ImportedValue(value, origin)
 
-    def get(self, key: str) -> Value | None:
+    def get_key_value(self, key: str) -> ConfigValue | None:
         """Return the value of one of the agent's configuration keys, or None if it is not set."""
-        return self.keys[key].value if key in self.keys else None
+        return self.config_keys[key].value if key in self.config_keys else None
 
-    def add_warning(self, origin: Origin, setting: str, reason: str) -> None:
+    def add_warning(self, origin: SourceLine, setting: str, reason: str) -> None:
         """Record a warning about a setting that was left out or works differently in quaestor."""
         self.warnings.append(TranslationWarning(origin, setting, reason))
 
-    def set_backoff(self, seconds: float, origin: Origin | None, *, factor: float = 1, longest: float = 0) -> None:
+    def set_backoff(self, seconds: float, origin: SourceLine | None, *, factor: float = 1, longest: float = 0) -> None:
         """Set the keys for the backoff between restarts."""
-        self.set("backoffInitialSeconds", seconds, origin)
-        self.set("backoffFactor", factor)
-        self.set("backoffMaxSeconds", max(seconds, longest))
+        self.set_key("backoffInitialSeconds", seconds, origin)
+        self.set_key("backoffFactor", factor)
+        self.set_key("backoffMaxSeconds", max(seconds, longest))
 
-    def keep_stopped(self, origin: Origin, setting: str) -> None:
+    def disable_autostart(self, origin: SourceLine, setting: str) -> None:
         """Make the agent run only when an operator starts it."""
-        if "schedule" in self.keys:
-            self.set("schedule", "manual", origin)
+        if "schedule" in self.config_keys:
+            self.set_key("schedule", "manual", origin)
             self.add_warning(origin, setting, "became schedule: manual, so the job runs only by hand")
         else:
-            self.set("processCount", 0, origin)
+            self.set_key("processCount", 0, origin)
             self.add_warning(origin, setting, "became processCount: 0; `quaestor scale` starts the agent")
 
-    def forbid_successors(self) -> None:
+    def prevent_overlap_if_stateful(self) -> None:
         """Keep the old and new process from overlapping if the program is a well-known database or queue.
 
         Two processes must not run on the same data.
         """
-        arguments = self.get("commandLineArguments")
-        words = [str(self.get("executablePath") or ""), *(arguments if isinstance(arguments, list) else ())]
-        known = recognise_command(words) or recognise_image(self.image)
-        if known is None or "schedule" in self.keys:
+        arguments = self.get_key_value("commandLineArguments")
+        words = [str(self.get_key_value("executablePath") or ""), *(arguments if isinstance(arguments, list) else ())]
+        known = detect_single_instance_program(words) or detect_single_instance_image(self.image)
+        if known is None or "schedule" in self.config_keys:
             return
-        count = self.get("processCount")
+        count = self.get_key_value("processCount")
         key, value = ("maxSurge", 0) if isinstance(count, int | float) and count > 1 else ("neverRunTwice", True)
-        self.set(key, value)
+        self.set_key(key, value)
         effect = "a change stops the old process before it starts the new one"
         self.add_warning(
             self.origin, self.program, f"looks like {known}, so it got {key}: {str(value).lower()}; {effect}"
         )
 
-    def make_job(self, schedule: str, origin: Origin) -> None:
+    def convert_to_scheduled_job(self, schedule: str, origin: SourceLine) -> None:
         """Turn the agent into a job with a schedule, and drop the keys that only long-running members have."""
         lasting = ("restart", "probe", "backoff", "stable", "intensity", "period", "ports", "processCount", "recycling")
-        for key in [key for key in self.keys if key.startswith((*lasting, "startupWait", "failure", "essential"))]:
-            if (given := self.keys.pop(key).origin) and key != "restart":
+        for key in [
+            key for key in self.config_keys if key.startswith((*lasting, "startupWait", "failure", "essential"))
+        ]:
+            if (given := self.config_keys.pop(key).origin) and key != "restart":
                 self.add_warning(given, key, "a job has one process for each run, without restarts and health checks")
-        self.set("schedule", schedule, origin)
+        self.set_key("schedule", schedule, origin)
 
 
 @dataclass(slots=True)
@@ -129,9 +131,9 @@ class ImportResult:
     """The agents and warnings that result from importing another tool's configuration."""
 
     sources: SourceFiles
-    profile: str = ""
+    pm2_profile: str = ""
     """The pm2 environment that the user has chosen, which is the NAME in pm2's `env_NAME`."""
-    tool: str = ""
+    source_tool_name: str = ""
     """The name of the tool whose configuration is imported, such as `systemd`."""
     name: str = ""
     """The project's name in the imported configuration, or else the name of its directory."""
@@ -140,33 +142,35 @@ class ImportResult:
     agents: list[ImportedAgent] = field(default_factory=list)
     warnings: list[TranslationWarning] = field(default_factory=list)
     """The warnings that concern no single agent."""
-    differences: list[str] = field(default_factory=list)
+    behaviour_differences: list[str] = field(default_factory=list)
     """The descriptions of how quaestor behaves differently from the other tool regardless of settings."""
-    _taken_names: set[str] = field(default_factory=lambda: {LOAD_BALANCER.lower(), KEY_VALUE_STORE.lower()})
+    _used_agent_names: set[str] = field(default_factory=lambda: {LOAD_BALANCER.lower(), KEY_VALUE_STORE.lower()})
 
-    def add_warning(self, origin: Origin, setting: str, reason: str) -> None:
+    def add_warning(self, origin: SourceLine, setting: str, reason: str) -> None:
         """Record a warning about a setting that concerns no single agent."""
         self.warnings.append(TranslationWarning(origin, setting, reason))
 
-    def add_agent(self, name: str, origin: Origin, *, program: str = "") -> ImportedAgent:
+    def add_agent(self, name: str, origin: SourceLine, *, program: str = "") -> ImportedAgent:
         """Add and return a new agent with a unique name, no probe, and members that stop with the cluster.
 
         Raises:
             ConfigError: there are too many agents.
         """
-        if len(self.agents) == MAX_AGENTS:
-            raise origin.build_error(f"more than {MAX_AGENTS} agents are too many for one cluster; import a part")
+        if len(self.agents) == MAX_IMPORTED_AGENTS:
+            raise origin.build_error(
+                f"more than {MAX_IMPORTED_AGENTS} agents are too many for one cluster; import a part"
+            )
         stem = sanitize_name(name) or "program"
         own, number = stem, 1
-        while own.lower() in self._taken_names:
+        while own.lower() in self._used_agent_names:
             number += 1
             own = f"{stem}-{number}"
-        self._taken_names.add(own.lower())
+        self._used_agent_names.add(own.lower())
         agent = ImportedAgent(own, origin, program or name)
         if own != name:
             agent.add_warning(origin, "the name", f"became {own}: names are unique, and need no quotes in a shell")
-        agent.set("probe", "none")
-        agent.set("clusterShutdownAction", "Kill")
+        agent.set_key("probe", "none")
+        agent.set_key("clusterShutdownAction", "Kill")
         self.agents.append(agent)
         return agent
 
@@ -176,8 +180,12 @@ class ImportResult:
         These placeholders cannot be escaped.
         """
         for agent in self.agents:
-            commands = {key: agent.keys[key] for key in ("commandLineArguments", "probeCommand") if key in agent.keys}
-            for name, entry in (commands | agent.variables).items():
+            commands = {
+                key: agent.config_keys[key]
+                for key in ("commandLineArguments", "probeCommand")
+                if key in agent.config_keys
+            }
+            for name, entry in (commands | agent.environment_variables).items():
                 if (text := str(entry.value)) != fill_address_placeholders(text, host_name="", port=None):
                     agent.add_warning(entry.origin or agent.origin, name, "quaestor replaces its {Port} and {HostName}")
 
@@ -195,15 +203,15 @@ class ImportResult:
                 else:
                     conditions |= {target.name: dependency.condition for target in targets}
             if conditions:
-                agent.set("dependsOn", conditions, agent.dependencies[0].origin)
+                agent.set_key("dependsOn", conditions, agent.dependencies[0].origin)
 
 
-def _explain_unusable_dependency(dependency: Dependency, targets: list[ImportedAgent]) -> str:
+def _explain_unusable_dependency(dependency: ImportedDependency, targets: list[ImportedAgent]) -> str:
     if not targets:
         return f"{dependency.program} is not among the imported programs, so nothing waits for it"
-    if targets[0].get("schedule") or targets[0].get("processCount") == 0:
+    if targets[0].get_key_value("schedule") or targets[0].get_key_value("processCount") == 0:
         return f"{dependency.program} does not start with the cluster, so nothing waits for it"
-    if dependency.condition == "completed" and targets[0].get("restart") == "permanent":
+    if dependency.condition == "completed" and targets[0].get_key_value("restart") == "permanent":
         return f"{dependency.program} always restarts and never completes, so nothing waits for it"
     return ""
 
@@ -214,4 +222,4 @@ def sanitize_name(text: str) -> str:
     The result is empty if no character is usable.
     """
     text = "" if has_placeholders(text) else unicodedata.normalize("NFC", text)
-    return re.sub(r"[^\w.-]+", "-", text).strip(".-")[:_MAX_NAME_LENGTH]
+    return re.sub(r"[^\w.-]+", "-", text).strip(".-")[:_MAX_AGENT_NAME_LENGTH]

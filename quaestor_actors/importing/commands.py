@@ -13,12 +13,12 @@ from typing import Final
 from quaestor_actors.config.yaml.report import SPECIAL_SPACE_PATTERN
 from quaestor_actors.importing.agents import ImportedAgent
 from quaestor_actors.importing.references import has_placeholders, resolve_path
-from quaestor_actors.importing.source import Origin
+from quaestor_actors.importing.source import SourceLine
 
-_QUOTED_PATTERN: Final = re.compile(r"""'[^']*'|"[^"$`\\]*\"""")
-_EXPANSIONS: Final = re.compile(r"[$`*?\[{~\\\0]")
-_OPERATORS: Final = re.compile(r"[|&;<>()\n#]")
-_SHELL_WORD_PATTERN: Final = re.compile(
+_QUOTED_TEXT_PATTERN: Final = re.compile(r"""'[^']*'|"[^"$`\\]*\"""")
+_SHELL_EXPANSION_PATTERN: Final = re.compile(r"[$`*?\[{~\\\0]")
+_SHELL_OPERATOR_PATTERN: Final = re.compile(r"[|&;<>()\n#]")
+_SHELL_BUILTIN_PATTERN: Final = re.compile(
     r"\w+=.*|[.:!{]|alias|case|cd|command|eval|exec|exit|export|for|if|read|set|source|time|trap|ulimit|umask|unset|"
     r"until|wait|while",
     re.DOTALL,
@@ -41,16 +41,20 @@ def split_command(command: str) -> list[str]:
 def convert_shell_command(command: str, shell: Sequence[str] = ("sh", "-c")) -> list[str]:
     """Convert a shell command into an argument list, which invokes a shell only if the command needs one."""
     command = command.strip()
-    bare = _QUOTED_PATTERN.sub("", command)
-    if not command or _OPERATORS.search(bare) or _SHELL_WORD_PATTERN.fullmatch(command.split(maxsplit=1)[0]):
+    bare = _QUOTED_TEXT_PATTERN.sub("", command)
+    if (
+        not command
+        or _SHELL_OPERATOR_PATTERN.search(bare)
+        or _SHELL_BUILTIN_PATTERN.fullmatch(command.split(maxsplit=1)[0])
+    ):
         return [*shell, command]
-    if _EXPANSIONS.search(bare) or has_placeholders(command) or re.search("['\"]", bare):
+    if _SHELL_EXPANSION_PATTERN.search(bare) or has_placeholders(command) or re.search("['\"]", bare):
         # With `exec` the program itself is the member, and the cluster waits for its end.
         return [*shell, f"exec {command}"]
     return shlex.split(command)
 
 
-def set_command(agent: ImportedAgent, words: Sequence[str], origin: Origin | None) -> None:
+def set_command(agent: ImportedAgent, words: Sequence[str], origin: SourceLine | None) -> None:
     """Set an agent's program and arguments.
 
     The agent's working directory and environment variables must be set first.
@@ -61,10 +65,10 @@ def set_command(agent: ImportedAgent, words: Sequence[str], origin: Origin | Non
             origin or agent.origin, "the command", "has a special space, which divides no words; type it again"
         )
     if "/" in program:
-        program = resolve_path(str(agent.get("workingDirectory")), program)
-    elif "PATH" in agent.variables and program not in {"sh", "bash"}:
+        program = resolve_path(str(agent.get_key_value("workingDirectory")), program)
+    elif "PATH" in agent.environment_variables and program not in {"sh", "bash"}:
         # The cluster would look for the program in its own PATH.
         program, arguments = "env", list(words)
-    agent.set("executablePath", program, origin)
+    agent.set_key("executablePath", program, origin)
     if arguments:
-        agent.set("commandLineArguments", arguments, origin)
+        agent.set_key("commandLineArguments", arguments, origin)

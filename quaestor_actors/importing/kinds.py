@@ -10,15 +10,15 @@ from pathlib import Path
 from typing import Final
 
 from quaestor_actors.importing.agents import ImportResult, TranslationWarning
-from quaestor_actors.importing.source import Origin, SourceFiles, make_absolute
+from quaestor_actors.importing.source import SourceFiles, SourceLine, make_absolute
 from quaestor_actors.importing.tools import docker_compose, pm2, process_compose, procfile, supervisord, systemd
-from quaestor_actors.importing.tools.systemd_units import find_settings_file
+from quaestor_actors.importing.tools.systemd_units import find_unit_or_template_file
 from quaestor_actors.importing.warning_report import format_warning_locations
 from quaestor_actors.util.paths import is_directory
 
 
 @dataclass(frozen=True, slots=True)
-class _Tool:
+class _SourceTool:
     translate: Callable[[Sequence[Path], ImportResult], None]
     file_patterns: str
     """The glob patterns of the tool's usual file names, in lower case and separated by spaces."""
@@ -26,25 +26,27 @@ class _Tool:
     """A regular expression that recognises the tool's files by their content."""
 
 
-_TOOLS: Final = {
-    "systemd": _Tool(systemd.translate, "*.service *.timer *.socket *.target", r"^[ \t]*\[(?:Service|Timer)\]"),
-    "supervisord": _Tool(supervisord.translate, "supervisor*.conf", r"^[ \t]*\[(?:program:|supervisord\]|include\])"),
-    "process-compose": _Tool(
+_SOURCE_TOOLS: Final = {
+    "systemd": _SourceTool(systemd.translate, "*.service *.timer *.socket *.target", r"^[ \t]*\[(?:Service|Timer)\]"),
+    "supervisord": _SourceTool(
+        supervisord.translate, "supervisor*.conf", r"^[ \t]*\[(?:program:|supervisord\]|include\])"
+    ),
+    "process-compose": _SourceTool(
         process_compose.translate, "process-compose*.y*ml", r"""^(?:processes|[ \t{]*"processes") *:"""
     ),
-    "docker-compose": _Tool(
+    "docker-compose": _SourceTool(
         docker_compose.translate, "docker-compose*.y*ml compose*.y*ml", r"""^(?:services|[ \t{]*"services") *:"""
     ),
-    "pm2": _Tool(
+    "pm2": _SourceTool(
         pm2.translate,
         "ecosystem.* *.js *.cjs *.mjs pm2*.* process*.json",
         r"""\b(?:apps|script)["']?\s*:|module\.exports""",
     ),
-    "procfile": _Tool(
+    "procfile": _SourceTool(
         procfile.translate, "procfile procfile.* *.procfile", r"\A(?:\s*#.*\n)*\s*(?:web|worker|release): *\S"
     ),
 }
-_DEFAULT_FILE_NAMES: Final = re.compile(
+_DEFAULT_FILE_NAME_PATTERN: Final = re.compile(
     r"supervisord\.conf|procfile|ecosystem\.config\.[cm]?js|(?:docker-|process-)?compose\.ya?ml|.*\.(?:service|timer)"
 )
 """The pattern of the file names that the other tools load by default."""
@@ -65,7 +67,9 @@ def import_configuration(paths: Sequence[Path], *, kind: str | None = None, prof
         return _translate_paths(paths, kind, ImportResult(SourceFiles(), profile))
     except OSError as error:
         file = Path(error.filename or paths[0])
-        raise Origin(make_absolute(file)).build_error(f"{error.strerror}; import as a user who can read it") from None
+        raise SourceLine(make_absolute(file)).build_error(
+            f"{error.strerror}; import as a user who can read it"
+        ) from None
 
 
 def _translate_paths(paths: Sequence[Path], kind: str | None, result: ImportResult) -> ImportResult:
@@ -76,23 +80,25 @@ def _translate_paths(paths: Sequence[Path], kind: str | None, result: ImportResu
             if is_directory(path)
             else {path: kind or _detect_tool(path, result.sources)}
         )
-        result.tool = result.tool or next(iter(kinds.values()))
-        if other := next((each for each in kinds.values() if each != result.tool), None):
-            raise Origin(path).build_error(
-                f"has files of {other} beside those of {result.tool}; choose with --from, or name a file"
+        result.source_tool_name = result.source_tool_name or next(iter(kinds.values()))
+        if other := next((each for each in kinds.values() if each != result.source_tool_name), None):
+            raise SourceLine(path).build_error(
+                f"has files of {other} beside those of {result.source_tool_name}; choose with --from, or name a file"
             )
-        files += [path] if result.tool == "systemd" else kinds
-    if result.profile and result.tool != "pm2":
-        raise Origin(files[0]).build_error(f"is a file of {result.tool}, and --env is for pm2; leave it out")
-    _TOOLS[result.tool].translate(files, result)
+        files += [path] if result.source_tool_name == "systemd" else kinds
+    if result.pm2_profile and result.source_tool_name != "pm2":
+        raise SourceLine(files[0]).build_error(
+            f"is a file of {result.source_tool_name}, and --env is for pm2; leave it out"
+        )
+    _SOURCE_TOOLS[result.source_tool_name].translate(files, result)
     if not result.agents:
-        raise Origin(files[0]).build_error(
-            f"has no programs of {result.tool} to import; {_explain_empty_import(result.warnings)}"
+        raise SourceLine(files[0]).build_error(
+            f"has no programs of {result.source_tool_name} to import; {_explain_empty_import(result.warnings)}"
         )
     result.name = result.name or (files[0] if is_directory(files[0]) else files[0].parent).name
     result.resolve_dependencies()
     for agent in result.agents:
-        agent.forbid_successors()
+        agent.prevent_overlap_if_stateful()
     result.warn_about_placeholders()
     return result
 
@@ -111,7 +117,11 @@ def _explain_empty_import(warnings: Sequence[TranslationWarning]) -> str:
 
 def _detect_tool_by_name(file: Path, sources: SourceFiles) -> str | None:
     name = file.name.lower()
-    kinds = (kind for kind, tool in _TOOLS.items() if any(fnmatchcase(name, one) for one in tool.file_patterns.split()))
+    kinds = (
+        kind
+        for kind, tool in _SOURCE_TOOLS.items()
+        if any(fnmatchcase(name, one) for one in tool.file_patterns.split())
+    )
     kind = next(kinds, None)
     # Both tools look for compose.yaml.
     return (
@@ -123,14 +133,16 @@ def _detect_tool_by_name(file: Path, sources: SourceFiles) -> str | None:
 
 def _detect_tool_by_content(file: Path, sources: SourceFiles) -> str | None:
     text = sources.read(file).text
-    return next((kind for kind, tool in _TOOLS.items() if re.search(tool.content_pattern, text, re.MULTILINE)), None)
+    return next(
+        (kind for kind, tool in _SOURCE_TOOLS.items() if re.search(tool.content_pattern, text, re.MULTILINE)), None
+    )
 
 
 def _detect_tool(file: Path, sources: SourceFiles) -> str:
-    sources.read(find_settings_file(file))
+    sources.read(find_unit_or_template_file(file))
     if kind := _detect_tool_by_name(file, sources) or _detect_tool_by_content(file, sources):
         return kind
-    raise Origin(file).build_error(f"looks like no file of {', '.join(_TOOLS)}; name its tool with --from")
+    raise SourceLine(file).build_error(f"looks like no file of {', '.join(_SOURCE_TOOLS)}; name its tool with --from")
 
 
 def _find_files_to_import(directory: Path, kind: str | None) -> dict[Path, str]:
@@ -139,7 +151,8 @@ def _find_files_to_import(directory: Path, kind: str | None) -> dict[Path, str]:
     found = {
         file: each
         for file in files
-        if _DEFAULT_FILE_NAMES.fullmatch(file.name.lower()) and (each := _detect_tool_by_name(file, SourceFiles()))
+        if _DEFAULT_FILE_NAME_PATTERN.fullmatch(file.name.lower())
+        and (each := _detect_tool_by_name(file, SourceFiles()))
     }
     if "supervisord" not in found.values():
         parts = [file for file in files if file.suffix in {".conf", ".ini"}]
@@ -148,7 +161,7 @@ def _find_files_to_import(directory: Path, kind: str | None) -> dict[Path, str]:
         }
     found = {file: each for file, each in found.items() if kind in {None, each}}
     if not found:
-        raise Origin(directory).build_error(
-            f"has no file of {kind or ', '.join(_TOOLS)} under its usual name; name the file"
+        raise SourceLine(directory).build_error(
+            f"has no file of {kind or ', '.join(_SOURCE_TOOLS)} under its usual name; name the file"
         )
     return found

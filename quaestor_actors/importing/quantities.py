@@ -12,7 +12,7 @@ from typing import Final
 
 from quaestor_actors.config.yaml.values import BOOLEAN_WORDS, format_safe_excerpt
 from quaestor_actors.core.spec import BYTES_PER_MEGABYTE, MAX_MEMBERS
-from quaestor_actors.importing.references import NoCounterpartError
+from quaestor_actors.importing.references import UntranslatableSettingError
 
 _NUMBER_PATTERN: Final = r"(?:[0-9]{1,20}(?:\.[0-9]{0,20})?|\.[0-9]{1,20})"
 _SECONDS_PER_UNIT: Final = {
@@ -102,7 +102,7 @@ def parse_signal_name(text: str) -> str:
         if text.upper() in {known.name, known.name.removeprefix("SIG"), str(known.value)}:
             return known.name
     if "RTM" in text.upper():
-        raise NoCounterpartError("stopSignal takes no real-time signal; the member gets SIGTERM")
+        raise UntranslatableSettingError("stopSignal takes no real-time signal; the member gets SIGTERM")
     raise build_value_error("a signal such as TERM", text)
 
 

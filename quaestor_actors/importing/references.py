@@ -16,7 +16,7 @@ PORT_PLACEHOLDER: Final = "\0.\0"
 _PLACEHOLDER_PATTERN: Final = re.compile("\0(\\w+)(?::([0-9a-f]*))?\0")
 
 
-class NoCounterpartError(Exception):
+class UntranslatableSettingError(Exception):
     """The error for a valid setting of another tool that quaestor's configuration cannot express.
 
     The message is the reason.
@@ -27,12 +27,12 @@ def make_variable_placeholder(name: str, default: str | None = None) -> str:
     """Return the placeholder that stands for one of the launcher's environment variables.
 
     Raises:
-        NoCounterpartError: `{env:NAME:-default}` cannot express this.
+        UntranslatableSettingError: `{env:NAME:-default}` cannot express this.
     """
     if not re.fullmatch(r"[A-Za-z_]\w*", name, re.ASCII):
-        raise NoCounterpartError("{env:NAME} takes only names of letters, digits and _; write the value")
+        raise UntranslatableSettingError("{env:NAME} takes only names of letters, digits and _; write the value")
     if default is not None and re.search("[\0{}]", default):
-        raise NoCounterpartError(f"the default of {name} has braces or another variable; write the value")
+        raise UntranslatableSettingError(f"the default of {name} has braces or another variable; write the value")
     return f"\0{name}\0" if default is None else f"\0{name}:{default.encode().hex()}\0"
 
 
@@ -58,13 +58,13 @@ def resolve_placeholders(text: str) -> str:
     """Replace the variable placeholders in a text with the current values of the environment variables.
 
     Raises:
-        NoCounterpartError: one of them has no value.
+        UntranslatableSettingError: one of them has no value.
     """
 
     def look_up_value(name: str, default: str | None) -> str:
         if value := os.environ.get(name) or default:
             return value
-        raise NoCounterpartError(f"depends on the variable {name}, which is not set; set it, and import again")
+        raise UntranslatableSettingError(f"depends on the variable {name}, which is not set; set it, and import again")
 
     return replace_placeholders(text, look_up_value)
 

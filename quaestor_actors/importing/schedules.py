@@ -8,9 +8,9 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from quaestor_actors.importing.references import NoCounterpartError
+from quaestor_actors.importing.references import UntranslatableSettingError
 
-_DAYS: Final = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
+_WEEKDAY_NAMES: Final = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 _SYSTEMD_SHORTHANDS: Final = {
     "minutely": "* * * * *",
     "hourly": "0 * * * *",
@@ -23,22 +23,22 @@ _SYSTEMD_SHORTHANDS: Final = {
     "yearly": "0 0 1 1 *",
     "annually": "0 0 1 1 *",
 }
-_CALENDAR_PATTERN: Final = re.compile(
+_SYSTEMD_CALENDAR_PATTERN: Final = re.compile(
     r"(?:(?P<days>[a-z][a-z,.-]*?),?(?: |$))?"
     r"(?:(?:\*-)?(?P<month>[\d*,./]+)-(?P<day>[\d*,./]+)(?: |$))?"
     r"(?:(?P<hour>[\d*,./]+):(?P<minute>[\d*,./]+)(?::(?P<second>[\d*,./]+))?)?",
     re.ASCII,
 )
-_NO_CRON_REASON: Final = "cron cannot say this; write `schedule` by hand"
+_NOT_EXPRESSIBLE_IN_CRON_REASON: Final = "cron cannot say this; write `schedule` by hand"
 _SECONDS_PER_MINUTE: Final = 60
 _HOURS_PER_DAY: Final = 24
 
 
-def from_cron(text: str) -> str:
+def convert_cron_to_schedule(text: str) -> str:
     """Convert a cron expression, with or without a seconds field, into a quaestor schedule.
 
     Raises:
-        NoCounterpartError: there is none.
+        UntranslatableSettingError: there is none.
     """
     match text.split():
         case [second, *fields] if len(fields) == len("mhdmw") and re.fullmatch("0+", second):
@@ -48,14 +48,14 @@ def from_cron(text: str) -> str:
         case ["@hourly" | "@daily" | "@weekly" | "@monthly" | "@yearly" as word]:
             return word
         case _:
-            raise NoCounterpartError(_NO_CRON_REASON)
+            raise UntranslatableSettingError(_NOT_EXPRESSIBLE_IN_CRON_REASON)
 
 
-def from_interval(seconds: float) -> str:
+def convert_interval_to_schedule(seconds: float) -> str:
     """Return a cron expression that runs a job every `seconds` seconds.
 
     Raises:
-        NoCounterpartError: there is none.
+        UntranslatableSettingError: there is none.
     """
     minutes, hours = seconds / _SECONDS_PER_MINUTE, seconds / _SECONDS_PER_MINUTE / _SECONDS_PER_MINUTE
     if minutes < 1 and float(seconds).is_integer() and seconds > 0 and _SECONDS_PER_MINUTE % seconds == 0:
@@ -64,26 +64,26 @@ def from_interval(seconds: float) -> str:
         return f"*/{minutes:g} * * * *"
     if hours.is_integer() and 0 < hours < _HOURS_PER_DAY and _HOURS_PER_DAY % hours == 0:
         return f"0 */{hours:g} * * *"
-    if hours in {_HOURS_PER_DAY, len(_DAYS) * _HOURS_PER_DAY}:
+    if hours in {_HOURS_PER_DAY, len(_WEEKDAY_NAMES) * _HOURS_PER_DAY}:
         return _SYSTEMD_SHORTHANDS["daily" if hours == _HOURS_PER_DAY else "weekly"]
-    raise NoCounterpartError(_NO_CRON_REASON)
+    raise UntranslatableSettingError(_NOT_EXPRESSIBLE_IN_CRON_REASON)
 
 
-def from_calendar(text: str) -> tuple[str, str]:
+def convert_on_calendar_to_schedule(text: str) -> tuple[str, str]:
     """Convert systemd's `OnCalendar=` into a cron expression and a time zone, which may be empty.
 
     Raises:
-        NoCounterpartError: there is no such schedule.
+        UntranslatableSettingError: there is no such schedule.
     """
     words = text.split()
     zone = words.pop() if len(words) > 1 and re.fullmatch(r"UTC|[A-Z][A-Za-z]+/[\w/+-]+", words[-1]) else ""
     event = " ".join(words).lower()
     if event in _SYSTEMD_SHORTHANDS:
         return _SYSTEMD_SHORTHANDS[event], zone
-    found = _CALENDAR_PATTERN.fullmatch(event)
+    found = _SYSTEMD_CALENDAR_PATTERN.fullmatch(event)
     # systemd wants both the day of the week and that of the month to match; cron is content with one.
     if found is None or (found["days"] and (found["day"] or "*") != "*"):
-        raise NoCounterpartError(_NO_CRON_REASON)
+        raise UntranslatableSettingError(_NOT_EXPRESSIBLE_IN_CRON_REASON)
     fields = (
         _convert_calendar_field(found["minute"] or "0", 0, 59),
         _convert_calendar_field(found["hour"] or "0", 0, 23),
@@ -100,7 +100,7 @@ def _convert_calendar_field(text: str, lowest: int, highest: int) -> str:
     for part in text.split(","):
         found = re.fullmatch(r"(\*|\d\d?)(?:\.\.(\d\d?))?(/\d\d?)?", part)
         if found is None:
-            raise NoCounterpartError(_NO_CRON_REASON)
+            raise UntranslatableSettingError(_NOT_EXPRESSIBLE_IN_CRON_REASON)
         first, last, step = found[1] if found[1] == "*" else str(int(found[1])), found[2], found[3] or ""
         if last:
             first = f"{first}-{int(last)}"
@@ -114,7 +114,7 @@ def _convert_weekdays(text: str) -> str:
     days: list[int] = []
     for part in text.split(","):
         names = [name[:3] for name in re.split(r"\.\.|-", part)]
-        if not set(names) <= set(_DAYS):
-            raise NoCounterpartError(_NO_CRON_REASON)
-        days += range(_DAYS.index(names[0]) + 1, _DAYS.index(names[-1]) + 2)
-    return ",".join(str(day) for day in sorted({day % len(_DAYS) for day in days}))
+        if not set(names) <= set(_WEEKDAY_NAMES):
+            raise UntranslatableSettingError(_NOT_EXPRESSIBLE_IN_CRON_REASON)
+        days += range(_WEEKDAY_NAMES.index(names[0]) + 1, _WEEKDAY_NAMES.index(names[-1]) + 2)
+    return ",".join(str(day) for day in sorted({day % len(_WEEKDAY_NAMES) for day in days}))

@@ -11,20 +11,20 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import Final, TypeVar
 
-from quaestor_actors.importing.agents import ImportedAgent, ImportResult, Value
-from quaestor_actors.importing.references import NoCounterpartError, has_placeholders, resolve_placeholders
-from quaestor_actors.importing.source import Origin
+from quaestor_actors.importing.agents import ConfigValue, ImportedAgent, ImportResult
+from quaestor_actors.importing.references import UntranslatableSettingError, has_placeholders, resolve_placeholders
+from quaestor_actors.importing.source import SourceLine
 
 T = TypeVar("T")
 
-Reasons = Mapping[str, str]
+WarningReasonsBySetting = Mapping[str, str]
 """The warning text for each untranslatable setting, by a pattern of setting names.
 
 A pattern is a list of names separated by spaces, which may contain `*`.
 """
 
-LOGS_REASON: Final = "all output goes to quaestor's own file; `quaestor logs` shows it"
-NO_COUNTERPART_REASON: Final = "quaestor has nothing like it"
+LOG_SETTING_IGNORED_REASON: Final = "all output goes to quaestor's own file; `quaestor logs` shows it"
+UNSUPPORTED_SETTING_REASON: Final = "quaestor has nothing like it"
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +39,7 @@ class SettingNode:
     """A node in the tree of imported settings: a value with the source line of its key."""
 
     value: str | float | bool | UnknownValue | list[SettingNode] | dict[str, SettingNode] | None
-    origin: Origin
+    origin: SourceLine
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +51,7 @@ class _TranslationContext:
 
     owner: ImportedAgent | ImportResult
     setting: str
-    origin: Origin
+    origin: SourceLine
 
     def __enter__(self) -> None:
         return
@@ -59,9 +59,9 @@ class _TranslationContext:
     def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> bool:
         if isinstance(error, ValueError):
             raise self.origin.build_error(f"{self.setting}: {error}") from None
-        if isinstance(error, NoCounterpartError):
+        if isinstance(error, UntranslatableSettingError):
             self.owner.add_warning(self.origin, self.setting, str(error))
-        return isinstance(error, NoCounterpartError)
+        return isinstance(error, UntranslatableSettingError)
 
 
 class SourceSettings:
@@ -72,7 +72,7 @@ class SourceSettings:
         node: SettingNode,
         owner: ImportedAgent | ImportResult,
         *,
-        expand: Callable[[str, Origin], str] | None = None,
+        expand: Callable[[str, SourceLine], str] | None = None,
         path: str = "",
     ) -> None:
         """Wrap a mapping node, with all its settings marked as unused.
@@ -92,8 +92,8 @@ class SourceSettings:
         self.owner = owner
         self._nodes_by_name = node.value or {}
         self._unused_nodes = dict(self._nodes_by_name)
-        self._expand = expand
-        self._path = path
+        self._expand_tool_placeholders = expand
+        self._setting_name_prefix = path
         self._subsections: list[SourceSettings] = []
 
     def __contains__(self, name: str) -> bool:
@@ -102,11 +102,11 @@ class SourceSettings:
     def __iter__(self) -> Iterator[str]:
         return iter(self._nodes_by_name)
 
-    def find_origin(self, name: str) -> Origin | None:
+    def find_origin(self, name: str) -> SourceLine | None:
         """Return the source line of a setting, or None if the setting is missing."""
         return self._nodes_by_name[name].origin if name in self._nodes_by_name else None
 
-    def locate(self, name: str) -> Origin:
+    def locate_setting(self, name: str) -> SourceLine:
         """Return the source line of a setting, or the line of its section if the setting is missing."""
         return self.find_origin(name) or self.node.origin
 
@@ -114,9 +114,9 @@ class SourceSettings:
         """Mark a setting as used, and record a warning about it if it is set in the source."""
         self._unused_nodes.pop(name, None)
         if origin := self.find_origin(name):
-            self.owner.add_warning(origin, self._path + name, reason)
+            self.owner.add_warning(origin, self._setting_name_prefix + name, reason)
 
-    def take_node(self, name: str) -> SettingNode | None:
+    def consume_node(self, name: str) -> SettingNode | None:
         """Mark a setting as used and return its node, or None if it is missing, empty or unknown.
 
         An unknown value also gets a warning.
@@ -137,45 +137,47 @@ class SourceSettings:
             key: node for key, node in self._unused_nodes.items() if not any(fnmatchcase(key, one) for one in names)
         }
 
-    def take_section(self, name: str) -> SourceSettings:
+    def consume_section(self, name: str) -> SourceSettings:
         """Mark a nested section as used, and return its settings."""
-        node = self.take_node(name) or SettingNode(None, self.locate(name))
-        section = SourceSettings(node, self.owner, expand=self._expand, path=f"{self._path}{name}.")
+        node = self.consume_node(name) or SettingNode(None, self.locate_setting(name))
+        section = SourceSettings(
+            node, self.owner, expand=self._expand_tool_placeholders, path=f"{self._setting_name_prefix}{name}."
+        )
         self._subsections.append(section)
         return section
 
-    def take_items(self, name: str) -> list[SettingNode]:
+    def consume_list(self, name: str) -> list[SettingNode]:
         """Mark a setting as used, and return its items as a list. A single value counts as a list of one."""
-        node = self.take_node(name)
+        node = self.consume_node(name)
         return [] if node is None else node.value if isinstance(node.value, list) else [node]
 
-    def guard_translation(self, name: str, origin: Origin) -> _TranslationContext:
+    def catch_translation_errors(self, name: str, origin: SourceLine) -> _TranslationContext:
         """Return a context manager that reports errors in the translation of a setting at its source line."""
-        return _TranslationContext(self.owner, self._path + name, origin)
+        return _TranslationContext(self.owner, self._setting_name_prefix + name, origin)
 
     def expand_node(self, node: SettingNode) -> str:
         """Return a node's value as text, with the other tool's placeholders expanded.
 
-        Call it within `guard_translation`.
+        Call it within `catch_translation_errors`.
         """
-        text = as_text(node)
-        return self._expand(text, node.origin) if self._expand else text
+        text = format_setting_as_text(node)
+        return self._expand_tool_placeholders(text, node.origin) if self._expand_tool_placeholders else text
 
-    def take_parsed(self, name: str, parse: Callable[[str], T]) -> T | None:
+    def consume_and_parse(self, name: str, parse: Callable[[str], T]) -> T | None:
         """Mark a setting as used and parse its text, or return None if it is missing or untranslatable.
 
         An untranslatable setting also gets a warning.
         """
-        if node := self.take_node(name):
-            with self.guard_translation(name, node.origin):
+        if node := self.consume_node(name):
+            with self.catch_translation_errors(name, node.origin):
                 return parse(self.expand_node(node))
         return None
 
-    def take_text(self, name: str) -> str | None:
+    def consume_text(self, name: str) -> str | None:
         """Mark a setting as used and return its text, which may contain placeholders for variables."""
-        return self.take_parsed(name, str)
+        return self.consume_and_parse(name, str)
 
-    def take_value(self, name: str, parse: Callable[[str], T], default: T) -> T:
+    def consume_resolved_value(self, name: str, parse: Callable[[str], T], default: T) -> T:
         """Mark a setting as used and parse it, with its variables replaced by their current values.
 
         It is for values that must be known during the import, such as numbers.
@@ -187,38 +189,38 @@ class SourceSettings:
                 self.add_warning(name, "comes from a variable; the import took its current value")
             return parse(now) if now else None
 
-        value = self.take_parsed(name, parse_now)
+        value = self.consume_and_parse(name, parse_now)
         return default if value is None else value
 
     def translate_to_key(
-        self, name: str, key: str, parse: Callable[[str], Value], default: Value | None = None
+        self, name: str, key: str, parse: Callable[[str], ConfigValue], default: ConfigValue | None = None
     ) -> None:
         """Parse a setting, and store the result under a configuration key of the imported agent."""
         assert isinstance(self.owner, ImportedAgent)  # noqa: S101 - for the type checker
-        value = self.take_value(name, parse, default)
+        value = self.consume_resolved_value(name, parse, default)
         if value is not None:
-            self.owner.set(key, value, self.find_origin(name))
+            self.owner.set_key(key, value, self.find_origin(name))
 
-    def warn_about_unused(self, reasons: Reasons, otherwise: str = NO_COUNTERPART_REASON) -> None:
+    def warn_about_unused(self, reasons: WarningReasonsBySetting, otherwise: str = UNSUPPORTED_SETTING_REASON) -> None:
         """Record a warning for each setting that was not used."""
         for name in list(self._unused_nodes):
-            path = self._path + name
+            path = self._setting_name_prefix + name
             found = (why for names, why in reasons.items() if any(fnmatchcase(path, one) for one in names.split()))
             self.add_warning(name, next(found, otherwise))
         for section in self._subsections:
             section.warn_about_unused(reasons, otherwise)
 
 
-def as_text(node: SettingNode) -> str:
+def format_setting_as_text(node: SettingNode) -> str:
     """Format a scalar setting as text, the way JavaScript would print it.
 
     Raises:
-        NoCounterpartError: the value is unknown.
+        UntranslatableSettingError: the value is unknown.
         ValueError: it is a list or a mapping.
     """
     match node.value:
         case UnknownValue(reason):
-            raise NoCounterpartError(reason)
+            raise UntranslatableSettingError(reason)
         case list() | dict():
             raise ValueError("expected a single value, not a list or a mapping")
         case bool():

@@ -11,15 +11,15 @@ from pathlib import Path
 from typing import Final
 
 from quaestor_actors.config.yaml.report import escape_unprintable
-from quaestor_actors.config.yaml.text import ESCAPED_BYTE_PATTERN, LINE_BREAK, decode_bytes
+from quaestor_actors.config.yaml.text import ESCAPED_BYTE_PATTERN, LINE_BREAK, decode_with_detected_encoding
 from quaestor_actors.errors import ConfigError, ConfigFault
 from quaestor_actors.util import paths
 from quaestor_actors.util.directory_names import find_current_directory
 
-MAX_FILE_BYTES: Final = 2 * 1024 * 1024
+MAX_IMPORTED_FILE_BYTES: Final = 2 * 1024 * 1024
 
 _COMMENT_DELIMITERS: Final = re.compile(r"^\s*(?:[#;]+|//|/\*+|\*+(?!/)) ?|\*{1,9}/$")
-_FORBIDDEN_PATTERNS: Final = (
+_REJECTED_CONTENT_PATTERNS: Final = (
     (re.compile("^\x1b", re.MULTILINE), "a colour code of a terminal; copy the text without colours"),
     (re.compile("\0"), "a NUL; the file is no text, or partly UTF-16; save it as UTF-8"),
     (
@@ -30,7 +30,7 @@ _FORBIDDEN_PATTERNS: Final = (
 
 
 @dataclass(frozen=True, slots=True, order=True)
-class Origin:
+class SourceLine:
     """The file and line number from which an imported setting comes."""
 
     file: Path
@@ -65,9 +65,9 @@ class SourceFile:
         self.comments: dict[int, list[str]] = {}
         """The file's comments, by the number of the code line that they are above or next to."""
         try:
-            text = decode_bytes(raw)
+            text = decode_with_detected_encoding(raw)
         except UnicodeError:
-            raise Origin(file).build_error("is no text in UTF-8 or UTF-16; save it as UTF-8") from None
+            raise SourceLine(file).build_error("is no text in UTF-8 or UTF-16; save it as UTF-8") from None
         # A file that was joined from two may have a second byte order mark.
         text = LINE_BREAK.sub("\n", text).replace("\n\ufeff", "\n").lstrip("\ufeff")
         self._non_utf8_offsets = [found.start() for found in ESCAPED_BYTE_PATTERN.finditer(text)]
@@ -75,15 +75,15 @@ class SourceFile:
             lambda found: bytes([ord(found[0]) - 0xDC00]).decode("cp1252", "replace"), text
         )
         self._line_starts = [0, *(found.end() for found in re.finditer("\n", text))]
-        for pattern, message in _FORBIDDEN_PATTERNS:
+        for pattern, message in _REJECTED_CONTENT_PATTERNS:
             if found := pattern.search(text):
                 raise self.locate_offset(found.start()).build_error(message)
 
-    def locate_offset(self, offset: int) -> Origin:
+    def locate_offset(self, offset: int) -> SourceLine:
         """Return the source line that contains the given character offset."""
-        return Origin(self.file, bisect_right(self._line_starts, offset))
+        return SourceLine(self.file, bisect_right(self._line_starts, offset))
 
-    def keep_comments(self, spans: Iterable[tuple[int, int]]) -> None:
+    def record_comments(self, spans: Iterable[tuple[int, int]]) -> None:
         """Record the file's comments, given as ordered (start, end) offsets in the text.
 
         Raises:
@@ -131,7 +131,7 @@ class SourceFiles:
     def __init__(self) -> None:
         self.files: dict[Path, SourceFile] = {}
 
-    def read(self, file: Path, named_at: Origin | None = None) -> SourceFile:
+    def read(self, file: Path, named_at: SourceLine | None = None) -> SourceFile:
         """Read and cache a file to import. `named_at` is the line of another file that refers to it.
 
         Raises:
@@ -139,21 +139,21 @@ class SourceFiles:
         """
         file = make_absolute(file)
         if file not in self.files:
-            place, name = named_at or Origin(file), f"{file}: " if named_at else ""
+            place, name = named_at or SourceLine(file), f"{file}: " if named_at else ""
             try:
                 if not stat.S_ISREG(file.stat().st_mode):
                     raise place.build_error(f"{name}not an ordinary file; name a file of settings")
                 with file.open("rb") as stream:
-                    raw = stream.read(MAX_FILE_BYTES + 1)
+                    raw = stream.read(MAX_IMPORTED_FILE_BYTES + 1)
             except OSError as error:
                 raise place.build_error(f"{name}{error.strerror}; name a file that this user can read") from None
-            if len(raw) > MAX_FILE_BYTES:
+            if len(raw) > MAX_IMPORTED_FILE_BYTES:
                 raise place.build_error(f"{name}larger than 2 MiB, which is too much for a configuration; split it")
             self.files[file] = SourceFile(file, raw)
         return self.files[file]
 
     @property
-    def are_public(self) -> bool:
+    def are_world_readable(self) -> bool:
         """Whether every user of this machine may read all of the imported files."""
         real = [file.resolve() for file in self.files]
         directories = {directory for file in real for directory in file.parents}

@@ -12,9 +12,9 @@ from typing import Final
 from dotenv.parser import parse_stream
 
 from quaestor_actors.importing.agents import ImportedValue
-from quaestor_actors.importing.references import NoCounterpartError, has_placeholders, make_variable_placeholder
+from quaestor_actors.importing.references import UntranslatableSettingError, has_placeholders, make_variable_placeholder
 from quaestor_actors.importing.settings import SourceSettings
-from quaestor_actors.importing.source import Origin, SourceFiles
+from quaestor_actors.importing.source import SourceFiles, SourceLine
 from quaestor_actors.util.paths import is_file
 
 _VARIABLE_PATTERN: Final = re.compile(r"\$(?:\$|([A-Za-z_]\w*)|\{([A-Za-z_]\w*)((?:[^{}]|\{[^{}]*\})*)\})", re.ASCII)
@@ -30,7 +30,7 @@ def read_dotenv(sources: SourceFiles, file: Path) -> dict[str, str]:
         if line.key is not None and line.value is not None:
             variables[line.key] = line.value
             if not re.match(r"[^=]*=\s*'", line.original.string):
-                with suppress(NoCounterpartError):
+                with suppress(UntranslatableSettingError):
                     variables[line.key] = interpolate_variables(line.value, variables, only_braces=True)
     return variables
 
@@ -41,7 +41,7 @@ def interpolate_variables(text: str, dotenv_values: Mapping[str, str], *, only_b
     With `only_braces`, `$NAME` stays as it is.
 
     Raises:
-        NoCounterpartError: the text computes with a variable.
+        UntranslatableSettingError: the text computes with a variable.
     """
 
     def to_placeholder(found: re.Match[str]) -> str:
@@ -52,7 +52,9 @@ def interpolate_variables(text: str, dotenv_values: Mapping[str, str], *, only_b
             return found[0]
         operator = re.match(r":?[-=?]|$", rest)
         if operator is None:
-            raise NoCounterpartError(f"{{env:{name}}} can have a default, but computes nothing; write the value")
+            raise UntranslatableSettingError(
+                f"{{env:{name}}} can have a default, but computes nothing; write the value"
+            )
         if value := dotenv_values.get(name):
             return value if re.search("[\0{}]", value) else make_variable_placeholder(name, value)
         return make_variable_placeholder(
@@ -62,28 +64,30 @@ def interpolate_variables(text: str, dotenv_values: Mapping[str, str], *, only_b
     return _VARIABLE_PATTERN.sub(to_placeholder, text)
 
 
-def take_variables(settings: SourceSettings, name: str, dotenv_values: Mapping[str, str]) -> dict[str, ImportedValue]:
+def consume_environment_variables(
+    settings: SourceSettings, name: str, dotenv_values: Mapping[str, str]
+) -> dict[str, ImportedValue]:
     """Return the environment variables in a setting that is a mapping or a list of `NAME=value`.
 
     A variable without a value gets its value from `dotenv_values`. Otherwise the member inherits it.
     """
     found: dict[str, ImportedValue] = {}
 
-    def add(key: str, value: str | None, origin: Origin) -> None:
+    def add_variable(key: str, value: str | None, origin: SourceLine) -> None:
         if has_placeholders(key):
-            raise NoCounterpartError("the name of a variable cannot come from another one; write the name")
+            raise UntranslatableSettingError("the name of a variable cannot come from another one; write the name")
         if value is not None or key in dotenv_values:
             found[key] = ImportedValue(
                 interpolate_variables(f"${{{key}}}", dotenv_values) if value is None else value, origin
             )
 
-    for item in settings.take_items(name):
+    for item in settings.consume_list(name):
         if isinstance(item.value, dict):
             for key, node in item.value.items():
-                with settings.guard_translation(f"{name}.{key}", node.origin):
-                    add(key, None if node.value is None else settings.expand_node(node), node.origin)
+                with settings.catch_translation_errors(f"{name}.{key}", node.origin):
+                    add_variable(key, None if node.value is None else settings.expand_node(node), node.origin)
         else:
-            with settings.guard_translation(name, item.origin):
+            with settings.catch_translation_errors(name, item.origin):
                 key, has_value, value = settings.expand_node(item).partition("=")
-                add(key, value if has_value else None, item.origin)
+                add_variable(key, value if has_value else None, item.origin)
     return found

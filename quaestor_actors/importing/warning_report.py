@@ -7,7 +7,7 @@ from pathlib import Path
 
 from quaestor_actors.config.yaml.report import escape_unprintable
 from quaestor_actors.importing.agents import ImportResult, TranslationWarning
-from quaestor_actors.importing.source import Origin
+from quaestor_actors.importing.source import SourceLine
 
 
 def format_warning_locations(file: str, warnings: Sequence[TranslationWarning]) -> str:
@@ -24,5 +24,7 @@ def format_warning_report(result: ImportResult) -> Iterator[str]:
         reasons.setdefault(warning.reason, {}).setdefault(warning.origin.file, []).append(warning)
     for reason, files in reasons.items():
         yield f"- {escape_unprintable(reason)}"
-        yield from (f"    {format_warning_locations(Origin(file).name, warnings)}" for file, warnings in files.items())
-    yield from (f"- {difference}" for difference in result.differences)
+        yield from (
+            f"    {format_warning_locations(SourceLine(file).name, warnings)}" for file, warnings in files.items()
+        )
+    yield from (f"- {difference}" for difference in result.behaviour_differences)

@@ -15,16 +15,23 @@ from typing import Final
 from quaestor_actors.config.keys.placeholders import find_misspelt_placeholder
 from quaestor_actors.config.yaml.report import escape_unprintable
 from quaestor_actors.config.yaml.values import BOOLEAN_WORDS
-from quaestor_actors.importing.agents import ImportedAgent, ImportedValue, ImportResult, TranslationWarning, Value
+from quaestor_actors.importing.agents import ConfigValue, ImportedAgent, ImportedValue, ImportResult, TranslationWarning
 from quaestor_actors.importing.references import has_placeholders, to_config_syntax
-from quaestor_actors.importing.source import Origin
+from quaestor_actors.importing.source import SourceLine
 from quaestor_actors.importing.warning_report import format_warning_locations
 
-_VARIABLES_KEY: Final = "environmentVariables"
-_LEADING_KEYS: Final = ("executablePath", "commandLineArguments", "workingDirectory", "user", "envFile", "schedule")
+_ENVIRONMENT_VARIABLES_KEY: Final = "environmentVariables"
+_KEYS_WRITTEN_FIRST: Final = (
+    "executablePath",
+    "commandLineArguments",
+    "workingDirectory",
+    "user",
+    "envFile",
+    "schedule",
+)
 _COMMAND_KEYS: Final = frozenset({"commandLineArguments", "probeCommand"})
 _PATH_KEYS: Final = frozenset({"executablePath", "workingDirectory", "envFile"})
-_SHAREABLE_KEYS: Final = (
+_AGENT_DEFAULTS_KEYS: Final = (
     "workingDirectory",
     "user",
     "umask",
@@ -46,91 +53,104 @@ _KEYS_SHARED_ONLY_IF_EQUAL: Final = frozenset({"workingDirectory", "user", "umas
 _PLAIN_SCALAR_PATTERN: Final = re.compile(
     r"(?:[A-Za-z_/]|--?[A-Za-z]|\.\.?/)(?:[\w./=@%+,'\" -]|:(?! |$))*(?<! )|\.", re.ASCII
 )
-_WIDTH: Final = 118
+_MAX_COMMENT_WIDTH: Final = 118
 
 
 def render_configuration(result: ImportResult, *, name: str, directory: Path) -> str:
     """Render an import's result as the text of a configuration file that will be saved in `directory`."""
-    comments = _Comments(result)
+    comments = _SourceComments(result)
     defaults, variables = _compute_agent_defaults(result.agents), _find_shared_variables(result.agents, comments)
-    lines = [*_format_comments(comments.head, ""), *([""] if comments.head else [])]
+    lines = [*_format_comments(comments.file_header_lines, ""), *([""] if comments.file_header_lines else [])]
     lines += ["# Written by `quaestor import`. A line with NOTE names what was left out, or works in another way here."]
-    for difference in result.differences:
+    for difference in result.behaviour_differences:
         lines += _wrap_comment(f"NOTE {difference}", "")
     lines += [
         *_format_warnings(result.warnings, "", comments),
         "",
         "clusterConfig:",
-        f"  name: {_format_scalar(name)}",
+        f"  name: {_format_yaml_scalar(name)}",
         "",
     ]
     if defaults or variables:
         lines += ["agentDefaults:", *(_format_key_line(key, value, directory, "  ") for key, value in defaults.items())]
-        lines += [f"  {_VARIABLES_KEY}:"] if variables else []
-        lines += [*(f"    {_format_scalar(key)}: {_format_scalar(value)}" for key, value in variables.items()), ""]
+        lines += [f"  {_ENVIRONMENT_VARIABLES_KEY}:"] if variables else []
+        lines += [
+            *(f"    {_format_yaml_scalar(key)}: {_format_yaml_scalar(value)}" for key, value in variables.items()),
+            "",
+        ]
     lines += ["agents:"]
     for agent in result.agents:
-        lines += [*_format_comments(comments.take(agent.origin), "  "), f"  - agentType: {_format_scalar(agent.name)}"]
+        lines += [
+            *_format_comments(comments.pop_comments(agent.origin), "  "),
+            f"  - agentType: {_format_yaml_scalar(agent.name)}",
+        ]
         for key in sorted(
-            agent.keys, key=lambda key: _LEADING_KEYS.index(key) if key in _LEADING_KEYS else len(_LEADING_KEYS)
+            agent.config_keys,
+            key=lambda key: _KEYS_WRITTEN_FIRST.index(key) if key in _KEYS_WRITTEN_FIRST else len(_KEYS_WRITTEN_FIRST),
         ):
-            entry = agent.keys[key]
-            if (comment_lines := comments.take(entry.origin)) or defaults.get(key) != entry.value:
+            entry = agent.config_keys[key]
+            if (comment_lines := comments.pop_comments(entry.origin)) or defaults.get(key) != entry.value:
                 lines += [
                     *_format_comments(comment_lines, "    "),
                     _format_key_line(key, entry.value, directory, "    "),
                 ]
-        own = {key: entry for key, entry in agent.variables.items() if key not in variables}
-        lines += [f"    {_VARIABLES_KEY}:"] if own else []
+        own = {key: entry for key, entry in agent.environment_variables.items() if key not in variables}
+        lines += [f"    {_ENVIRONMENT_VARIABLES_KEY}:"] if own else []
         for key, entry in own.items():
             lines += [
-                *_format_comments(comments.take(entry.origin), "      "),
-                f"      {_format_scalar(key)}: {_format_scalar(entry.value)}",
+                *_format_comments(comments.pop_comments(entry.origin), "      "),
+                f"      {_format_yaml_scalar(key)}: {_format_yaml_scalar(entry.value)}",
             ]
         lines += [*_format_warnings(agent.warnings, "    ", comments), ""]
     return "\n".join(lines)
 
 
-class _Comments:
+class _SourceComments:
     """The comments of the imported files, indexed by the source line of the setting that they precede.
 
     Each is written above the translation of that line.
     """
 
     def __init__(self, result: ImportResult) -> None:
-        self.head: list[str] = []
-        self._lines_by_origin: dict[Origin, list[str]] = {}
-        kept = {origin for agent in result.agents for origin in _iter_origins(agent)}
+        self.file_header_lines: list[str] = []
+        self._lines_by_origin: dict[SourceLine, list[str]] = {}
+        kept = {origin for agent in result.agents for origin in _iter_agent_source_lines(agent)}
         anchors = sorted(kept | {warning.origin for warning in result.warnings})
         for file, source in result.sources.files.items():
             for line, comment_lines in source.comments.items():
-                at = bisect_right(anchors, Origin(file, line))
+                at = bisect_right(anchors, SourceLine(file, line))
                 if at == 0 or anchors[at - 1].file != file:
-                    self.head += comment_lines
+                    self.file_header_lines += comment_lines
                 elif anchors[at - 1] in kept:
                     self._lines_by_origin.setdefault(anchors[at - 1], []).extend(comment_lines)
 
-    def has(self, origin: Origin | None) -> bool:
+    def has_comments(self, origin: SourceLine | None) -> bool:
         return origin in self._lines_by_origin
 
-    def take(self, origin: Origin | None) -> list[str]:
+    def pop_comments(self, origin: SourceLine | None) -> list[str]:
         return self._lines_by_origin.pop(origin, []) if origin else []
 
 
-def _iter_origins(agent: ImportedAgent) -> Iterator[Origin]:
+def _iter_agent_source_lines(agent: ImportedAgent) -> Iterator[SourceLine]:
     yield agent.origin
     yield from (warning.origin for warning in agent.warnings)
-    yield from (entry.origin for entry in (*agent.keys.values(), *agent.variables.values()) if entry.origin)
+    yield from (
+        entry.origin for entry in (*agent.config_keys.values(), *agent.environment_variables.values()) if entry.origin
+    )
 
 
-def _compute_agent_defaults(agents: list[ImportedAgent]) -> dict[str, Value]:
+def _compute_agent_defaults(agents: list[ImportedAgent]) -> dict[str, ConfigValue]:
     """Compute `agentDefaults` from the most common value of each key that all agents set.
 
     Jobs ignore the keys that they cannot have.
     """
-    defaults: dict[str, Value] = {}
-    for key in _SHAREABLE_KEYS:
-        values = [agent.get(key) for agent in agents if not (agent.get("schedule") and key in {"probe", "restart"})]
+    defaults: dict[str, ConfigValue] = {}
+    for key in _AGENT_DEFAULTS_KEYS:
+        values = [
+            agent.get_key_value(key)
+            for agent in agents
+            if not (agent.get_key_value("schedule") and key in {"probe", "restart"})
+        ]
         if values and None not in values:
             value, times = Counter(values).most_common(1)[0]
             is_usual = key not in _KEYS_SHARED_ONLY_IF_EQUAL or times == len(values)
@@ -139,30 +159,30 @@ def _compute_agent_defaults(agents: list[ImportedAgent]) -> dict[str, Value]:
     return defaults
 
 
-def _find_shared_variables(agents: list[ImportedAgent], comments: _Comments) -> dict[str, Value]:
+def _find_shared_variables(agents: list[ImportedAgent], comments: _SourceComments) -> dict[str, ConfigValue]:
     """Return the environment variables that all agents set to the same value.
 
     A variable with a comment stays with its agents.
     """
 
     def is_shared(key: str, entry: ImportedValue) -> bool:
-        entries = [agent.variables.get(key) for agent in agents]
-        return all(each and each.value == entry.value and not comments.has(each.origin) for each in entries)
+        entries = [agent.environment_variables.get(key) for agent in agents]
+        return all(each and each.value == entry.value and not comments.has_comments(each.origin) for each in entries)
 
     if len(agents) == 1:
         return {}
-    return {key: entry.value for key, entry in agents[0].variables.items() if is_shared(key, entry)}
+    return {key: entry.value for key, entry in agents[0].environment_variables.items() if is_shared(key, entry)}
 
 
-def _format_key_line(key: str, value: Value, directory: Path, indent: str) -> str:
+def _format_key_line(key: str, value: ConfigValue, directory: Path, indent: str) -> str:
     if isinstance(value, dict):
-        text = "{" + ", ".join(f"{_format_flow_item(name)}: {each}" for name, each in value.items()) + "}"
+        text = "{" + ", ".join(f"{_format_yaml_flow_item(name)}: {each}" for name, each in value.items()) + "}"
     elif isinstance(value, list) and key in _COMMAND_KEYS:
-        text = _format_scalar(" ".join(map(_quote_argument, value)))
+        text = _format_yaml_scalar(" ".join(map(_quote_argument, value)))
     elif isinstance(value, list):
-        text = "[" + ", ".join(_format_flow_item(_make_relative(each, directory)) for each in value) + "]"
+        text = "[" + ", ".join(_format_yaml_flow_item(_make_relative(each, directory)) for each in value) + "]"
     else:
-        text = _format_scalar(
+        text = _format_yaml_scalar(
             _make_relative(value, directory) if key in _PATH_KEYS and isinstance(value, str) else value
         )
     return f"{indent}{key}: {text}"
@@ -185,7 +205,7 @@ def _quote_argument(word: str) -> str:
     return quoted
 
 
-def _format_scalar(value: Value) -> str:
+def _format_yaml_scalar(value: ConfigValue) -> str:
     if not isinstance(value, str):
         return json.dumps(value).removesuffix(".0")
     text = to_config_syntax(value)
@@ -201,9 +221,9 @@ def _escape_quotes(text: str) -> str:
     return text.replace("\\", "\\\\").replace('"', '\\"')
 
 
-def _format_flow_item(text: str) -> str:
+def _format_yaml_flow_item(text: str) -> str:
     """Format a string as an item of a YAML flow collection, such as `[a, b]` or `{a: b}`."""
-    scalar = _format_scalar(text)
+    scalar = _format_yaml_scalar(text)
     return f'"{_escape_quotes(scalar)}"' if scalar == text and "," in text else scalar
 
 
@@ -213,20 +233,25 @@ def _format_comments(lines: Iterable[str], indent: str) -> list[str]:
 
 def _wrap_comment(text: str, indent: str) -> list[str]:
     text = escape_unprintable(text)
-    if len(indent) + len(text) <= _WIDTH:
+    if len(indent) + len(text) <= _MAX_COMMENT_WIDTH:
         return [f"{indent}# {text}"]
     first, further = f"{indent}# ", f"{indent}#   "
     return textwrap.wrap(
-        text, _WIDTH, initial_indent=first, subsequent_indent=further, break_long_words=False, break_on_hyphens=False
+        text,
+        _MAX_COMMENT_WIDTH,
+        initial_indent=first,
+        subsequent_indent=further,
+        break_long_words=False,
+        break_on_hyphens=False,
     )
 
 
-def _format_warnings(warnings: Iterable[TranslationWarning], indent: str, comments: _Comments) -> Iterator[str]:
+def _format_warnings(warnings: Iterable[TranslationWarning], indent: str, comments: _SourceComments) -> Iterator[str]:
     """Yield the warnings as YAML comments, with one line per file and reason."""
     alike: dict[tuple[Path, str], list[TranslationWarning]] = {}
     for warning in sorted(set(warnings)):
         alike.setdefault((warning.origin.file, warning.reason), []).append(warning)
     for (file, reason), group in alike.items():
         for warning in group:
-            yield from _format_comments(comments.take(warning.origin), indent)
+            yield from _format_comments(comments.pop_comments(warning.origin), indent)
         yield from _wrap_comment(f"NOTE {format_warning_locations(file.name, group)}: {reason}", indent)

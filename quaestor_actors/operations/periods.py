@@ -7,14 +7,16 @@ from dataclasses import dataclass
 from datetime import datetime, time, timedelta
 
 _SECONDS_PER_UNIT = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604_800}
-_AMOUNT = r"[0-9]{1,9}(?:\.[0-9]{1,9})?"
-_UNIT_IN_WORDS = re.compile(r"(?<=\d) *(?:(s)(?:ec|econd)?|(m)in(?:ute)?|(h)(?:r|our)?|(d)ay|(w)eek)s?\b", re.ASCII)
-_DURATION = re.compile(rf"-?({_AMOUNT}|(?:{_AMOUNT}[smhdw] ?)+)(?: *ago)?", re.ASCII)
-_DURATION_PART = re.compile(rf"({_AMOUNT})([smhdw]?)", re.ASCII)
-_TIME_OF_DAY = re.compile(r"(?:(today|yesterday) *)?(\d{1,2}:\d\d(?::\d\d(?:\.\d{1,6})?)?)", re.ASCII)
-_EPOCH_SECONDS = re.compile(r"\d{10}(?:\.\d+)?", re.ASCII)
+_NUMBER_PATTERN = r"[0-9]{1,9}(?:\.[0-9]{1,9})?"
+_SPELLED_OUT_UNIT_PATTERN = re.compile(
+    r"(?<=\d) *(?:(s)(?:ec|econd)?|(m)in(?:ute)?|(h)(?:r|our)?|(d)ay|(w)eek)s?\b", re.ASCII
+)
+_DURATION_PATTERN = re.compile(rf"-?({_NUMBER_PATTERN}|(?:{_NUMBER_PATTERN}[smhdw] ?)+)(?: *ago)?", re.ASCII)
+_DURATION_PART_PATTERN = re.compile(rf"({_NUMBER_PATTERN})([smhdw]?)", re.ASCII)
+_TIME_OF_DAY_PATTERN = re.compile(r"(?:(today|yesterday) *)?(\d{1,2}:\d\d(?::\d\d(?:\.\d{1,6})?)?)", re.ASCII)
+_EPOCH_SECONDS_PATTERN = re.compile(r"\d{10}(?:\.\d+)?", re.ASCII)
 """The pattern of a time in seconds since the epoch."""
-_DAYS_AGO = {"today": 0, "yesterday": 1}
+_DAYS_AGO_BY_WORD = {"today": 0, "yesterday": 1}
 _TIME_FORMATS_HINT = "write 10m (ago), 03:15, yesterday, or 2026-12-22 03:15"
 
 
@@ -62,18 +64,22 @@ def parse_time(text: str, now: datetime) -> ParsedTime:
         ValueError: the text is not a time.
     """
     words = text.strip().lower()
-    if parts := _DURATION.fullmatch(_UNIT_IN_WORDS.sub(lambda unit: unit[unit.lastindex or 0], words)):
-        seconds = sum(float(amount) * _SECONDS_PER_UNIT[unit] for amount, unit in _DURATION_PART.findall(parts[1]))
+    if parts := _DURATION_PATTERN.fullmatch(
+        _SPELLED_OUT_UNIT_PATTERN.sub(lambda unit: unit[unit.lastindex or 0], words)
+    ):
+        seconds = sum(
+            float(amount) * _SECONDS_PER_UNIT[unit] for amount, unit in _DURATION_PART_PATTERN.findall(parts[1])
+        )
         return ParsedTime(now.timestamp() - seconds)
-    if _EPOCH_SECONDS.fullmatch(words):
+    if _EPOCH_SECONDS_PATTERN.fullmatch(words):
         return ParsedTime(float(words))
     if words == "now":
         return ParsedTime(now.timestamp())
-    if words in _DAYS_AGO:
-        return ParsedTime(datetime.combine(now - timedelta(days=_DAYS_AGO[words]), time()).timestamp())
-    if parts := _TIME_OF_DAY.fullmatch(words):
+    if words in _DAYS_AGO_BY_WORD:
+        return ParsedTime(datetime.combine(now - timedelta(days=_DAYS_AGO_BY_WORD[words]), time()).timestamp())
+    if parts := _TIME_OF_DAY_PATTERN.fullmatch(words):
         clock = time.fromisoformat(parts[2] if parts[2].index(":") > 1 else f"0{parts[2]}")
-        named = datetime.combine(now - timedelta(days=_DAYS_AGO.get(parts[1], 0)), clock)
+        named = datetime.combine(now - timedelta(days=_DAYS_AGO_BY_WORD.get(parts[1], 0)), clock)
         if parts[1] or named <= now:
             return ParsedTime(named.timestamp())
         # At one in the morning, 23:15 means last night.

@@ -15,13 +15,17 @@ from pathlib import Path
 
 from quaestor_actors.adapters.machine.disk_errors import find_write_error
 from quaestor_actors.adapters.machine.kernel import require_system_calls
-from quaestor_actors.cluster.control_socket import DIRECTORY_VARIABLE, SERVICE_VARIABLES, find_peers_directory
+from quaestor_actors.cluster.control_socket import (
+    PEERS_DIRECTORY_VARIABLE,
+    SUPERVISOR_ENV_VARIABLES,
+    find_peers_directory,
+)
 from quaestor_actors.errors import OperationError
-from quaestor_actors.peers.daemon_directory import DaemonDirectory, lock_directory
+from quaestor_actors.peers.daemon_directory import DaemonDirectory, lock_daemon_directory
 from quaestor_actors.peers.keeper import start_etcd, supervise_daemon
 from quaestor_actors.util import running_code
 
-LOG_NAME = "daemon.log"
+DAEMON_LOG_FILE_NAME = "daemon.log"
 MAX_LOG_BYTES = 1_000_000
 DEFAULT_IDLE_TIMEOUT_S = 30.0
 _CLUSTER_ONLY_SYSTEM_CALLS = frozenset({"waitid with P_PIDFD", "memfd_create", "timerfd_create", "timerfd_settime"})
@@ -47,16 +51,16 @@ def main() -> int:
         help="start the etcd for this machine's groups now (default: when the first member needs it)",
     )
     options = parser.parse_args()
-    if os.environ.keys() & SERVICE_VARIABLES:
+    if os.environ.keys() & SUPERVISOR_ENV_VARIABLES:
         # /proc shows the environment of a process as it was at its start, so only another start helps.
-        environment = {name: value for name, value in os.environ.items() if name not in SERVICE_VARIABLES}
+        environment = {name: value for name, value in os.environ.items() if name not in SUPERVISOR_ENV_VARIABLES}
         os.execve(sys.executable, [sys.executable, "-P", "-m", "quaestor_actors.peers", *sys.argv[1:]], environment)  # noqa: S606 - it needs no shell
     os.umask(0o077)
     if find_spec("pyetcd") is None:
         return _report_start_failure("it needs the package etcd-sdk-python: pip install 'quaestor-actors[etcd]'")
     try:
         require_system_calls(optional=_CLUSTER_ONLY_SYSTEM_CALLS)
-        directory = lock_directory(Path(find_peers_directory(os.environ)))
+        directory = lock_daemon_directory(Path(find_peers_directory(os.environ)))
     except OperationError as error:
         return _report_start_failure(str(error))
     except OSError as error:
@@ -114,7 +118,7 @@ def _report_start_failure(reason: str) -> int:
 def _report_disk_failure(error: OSError) -> int:
     directory = find_peers_directory(os.environ)
     reason = find_write_error(Path(directory)) or f"{directory}: {error.strerror}"
-    return _report_start_failure(f"{reason}; {DIRECTORY_VARIABLE} names another directory")
+    return _report_start_failure(f"{reason}; {PEERS_DIRECTORY_VARIABLE} names another directory")
 
 
 def _detach_process() -> None:
@@ -124,8 +128,8 @@ def _detach_process() -> None:
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    handler = RotatingFileHandler(LOG_NAME, maxBytes=MAX_LOG_BYTES, backupCount=1, encoding="utf-8")
-    with Path(os.devnull).open("rb") as nothing, Path(LOG_NAME).open("ab") as log:
+    handler = RotatingFileHandler(DAEMON_LOG_FILE_NAME, maxBytes=MAX_LOG_BYTES, backupCount=1, encoding="utf-8")
+    with Path(os.devnull).open("rb") as nothing, Path(DAEMON_LOG_FILE_NAME).open("ab") as log:
         os.dup2(nothing.fileno(), 0)
         os.dup2(log.fileno(), 1)
         os.dup2(log.fileno(), 2)

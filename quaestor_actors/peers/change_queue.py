@@ -14,7 +14,7 @@ If hundreds of members join together, etcd still answers each change in time. Mo
 """
 
 
-class ChangeQueue:
+class EtcdChangeQueue:
     """A queue that limits the number of changes that are in flight to etcd."""
 
     def __init__(self, send: Callable[[ChangeStore], None]) -> None:
@@ -26,14 +26,14 @@ class ChangeQueue:
     def add(self, change: ChangeStore) -> None:
         """Queue a change for etcd, and send it as soon as few enough others are in flight."""
         self._queued_changes.append(change)
-        self._send_next()
+        self._send_queued_changes()
 
     def on_change_answered(self) -> None:
         """Record that etcd has answered a change, or that it has failed, and send the next one."""
         self._in_flight_count -= 1
-        self._send_next()
+        self._send_queued_changes()
 
-    def _send_next(self) -> None:
+    def _send_queued_changes(self) -> None:
         while self._queued_changes and self._in_flight_count < MAX_CHANGES_IN_FLIGHT:
             self._in_flight_count += 1
             self._send(self._queued_changes.popleft())

@@ -17,7 +17,7 @@ from quaestor_actors.cluster.control_socket import MAX_LINE_BYTES, encode_line, 
 from quaestor_actors.core.process_id import ProcessId
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.protocol import DaemonMessage, RefusalKind
+    from quaestor_actors.cluster.protocol import MessageFromDaemon, RefusalKind
     from quaestor_actors.util.json_types import Json, JsonObject
 
 MAX_NESTING_DEPTH = 50
@@ -51,13 +51,13 @@ class ControlConnection(asyncio.Protocol):
         self.opened_at = read_boot_clock()
         self.process: ProcessId | None = None
         """The client process at the other end of the connection."""
-        self._refusal = refusal
+        self._refusal_reason = refusal
         self._on_message = on_message
         self._on_closed = on_closed
         self._partial_line = b""
         self._pending_lines: deque[bytes] = deque()
         self._is_paused = False
-        self._stuck_since: float | None = None
+        self._write_blocked_since: float | None = None
         self._writable_event = asyncio.Event()
         """The event that is set while more can be sent, or once the connection has ended.
 
@@ -89,8 +89,8 @@ class ControlConnection(asyncio.Protocol):
         if uid not in {0, os.geteuid()}:
             self.refuse("input", "this peers daemon belongs to another user")
             return
-        if self._refusal:
-            self.refuse("input", self._refusal)
+        if self._refusal_reason:
+            self.refuse("input", self._refusal_reason)
             return
         ticks = read_start_ticks(pid) if pid else None
         if ticks is None:
@@ -133,19 +133,19 @@ class ControlConnection(asyncio.Protocol):
 
     def pause_writing(self) -> None:
         """Record that the write buffer is full, because the client does not read."""
-        self._stuck_since = asyncio.get_running_loop().time()
+        self._write_blocked_since = asyncio.get_running_loop().time()
         self._writable_event.clear()
 
     def resume_writing(self) -> None:
         """Record that the write buffer has drained, because the client reads again."""
-        self._stuck_since = None
+        self._write_blocked_since = None
         self._writable_event.set()
 
     async def wait_until_writable(self) -> None:
         """Wait until the client has read most of what was sent."""
         await self._writable_event.wait()
 
-    def send(self, message: DaemonMessage) -> None:
+    def send(self, message: MessageFromDaemon) -> None:
         """Send a message to the client as one line of JSON."""
         self.send_line(encode_line(message))
 
@@ -154,8 +154,8 @@ class ControlConnection(asyncio.Protocol):
         if self.is_closing:
             return
         if (
-            self._stuck_since is not None
-            and asyncio.get_running_loop().time() > self._stuck_since + STUCK_READER_TIMEOUT_S
+            self._write_blocked_since is not None
+            and asyncio.get_running_loop().time() > self._write_blocked_since + STUCK_READER_TIMEOUT_S
         ):
             # When the process runs again, it joins anew, and gets the current state.
             self._transport.abort()
@@ -183,17 +183,17 @@ def _parse_message(line: bytes) -> JsonObject:
         RecursionError: it is nested too deeply.
     """
     text = line.decode()
-    message = _DECODER.decode(text)
+    message = _JSON_DECODER.decode(text)
     if not isinstance(message, dict):
         raise ValueError("it is none")  # noqa: TRY004 - like a line that is no JSON
     if "\\ud" in text.lower():
         # Halves of UTF-16 pairs are no characters.
         json.dumps(message, ensure_ascii=False).encode()
-    _check_depth(message)
+    _check_nesting_depth(message)
     return message
 
 
-def _check_depth(message: JsonObject) -> None:
+def _check_nesting_depth(message: JsonObject) -> None:
     level: list[Json] = [message]
     for _ in range(MAX_NESTING_DEPTH):
         inner = (each.values() if isinstance(each, dict) else each for each in level if isinstance(each, dict | list))
@@ -213,4 +213,4 @@ def _parse_finite_float(text: str) -> float:
     return found
 
 
-_DECODER = json.JSONDecoder(parse_constant=_reject_json_constant, parse_float=_parse_finite_float)
+_JSON_DECODER = json.JSONDecoder(parse_constant=_reject_json_constant, parse_float=_parse_finite_float)

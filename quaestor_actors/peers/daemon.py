@@ -18,9 +18,14 @@ from typing import TYPE_CHECKING, Any
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
 from quaestor_actors.adapters.records.process_locks import ProcessLock, ProcessRole
 from quaestor_actors.peers.connection import ControlConnection
-from quaestor_actors.peers.daemon_directory import LISTEN_BACKLOG, DaemonDirectory, has_socket, remove_socket
-from quaestor_actors.peers.own_etcd import OwnEtcd
-from quaestor_actors.peers.parts import LazyComponents
+from quaestor_actors.peers.daemon_directory import (
+    LISTEN_BACKLOG,
+    DaemonDirectory,
+    has_control_socket,
+    remove_control_socket,
+)
+from quaestor_actors.peers.own_etcd import DaemonManagedEtcd
+from quaestor_actors.peers.parts import LazyDaemonComponents
 from quaestor_actors.peers.records import GroupEventLog
 from quaestor_actors.peers.requests import RequestDispatcher
 from quaestor_actors.peers.sessions import SessionPool
@@ -30,8 +35,8 @@ if TYPE_CHECKING:
     from quaestor_actors.cluster.snapshot import ServiceDocument
     from quaestor_actors.util.json_types import JsonObject
 
-CHECK_INTERVAL_S = 1.0
-RESERVED_FILES = 50
+HOUSEKEEPING_INTERVAL_S = 1.0
+RESERVED_FILE_DESCRIPTORS = 50
 """The number of open files that the daemon needs besides two for each member."""
 
 
@@ -68,27 +73,29 @@ class PeersDaemon:
         """
         self._directory = directory
         self._control_socket = control_socket
-        self._idle_s = idle_s
+        self._idle_timeout_s = idle_s
         self._connections: dict[int, ControlConnection] = {}
         self._last_connection_number = 0
-        self._max_connections = (getrlimit(RLIMIT_NOFILE)[0] - RESERVED_FILES) // 2
-        self._service_followers: dict[int, list[ServiceDocument] | None] = {}
+        self._max_connections = (getrlimit(RLIMIT_NOFILE)[0] - RESERVED_FILE_DESCRIPTORS) // 2
+        self._service_list_subscribers: dict[int, list[ServiceDocument] | None] = {}
         """The last list of services that each subscriber got, by connection number."""
-        self._etcd = OwnEtcd(etcd)
+        self._etcd = DaemonManagedEtcd(etcd)
         self._process_lock = ProcessLock(ProcessRole.PEERS_DAEMON, directory.path)
-        self._records = GroupEventLog()
+        self._event_log = GroupEventLog()
         self._sessions = SessionPool(
             loop=self,
             connections=self._connections,
-            records=self._records,
-            on_members_changed=self._notify_service_followers,
-            get_etcd_error=lambda store: self._etcd.recent_error if store.is_own else self._parts.get_etcd_error(store),
+            records=self._event_log,
+            on_members_changed=self._notify_service_subscribers,
+            get_etcd_error=lambda store: (
+                self._etcd.recent_error if store.is_own else self._components.get_etcd_error(store)
+            ),
             idle_s=idle_s,
         )
-        self._parts = LazyComponents(self._sessions, self._connections, self._records, self)
-        self._requests = RequestDispatcher(self._sessions, self._etcd, self._parts, self)
+        self._components = LazyDaemonComponents(self._sessions, self._connections, self._event_log, self)
+        self._request_dispatcher = RequestDispatcher(self._sessions, self._etcd, self._components, self)
         self._tasks: set[asyncio.Task[None]] = set()
-        self._is_broken = False
+        self._has_fatal_error = False
         self._log = logging.getLogger("daemon")
 
     def run(self) -> int:
@@ -109,12 +116,12 @@ class PeersDaemon:
         )
         self._log.info("the peers daemon runs, pid %d", os.getpid())
         for store in self._sessions.claim_stores_to_resume():
-            self.spawn(self._requests.resume_shared_etcd(store))
+            self.spawn(self._request_dispatcher.resume_shared_etcd(store))
         end = await self._wait_for_exit_reason()
         if end is DaemonExitReason.BROKEN:
             return end
         # A service that connects from now on finds no socket, and starts the next daemon.
-        remove_socket()
+        remove_control_socket()
         server.close()
         for connection in tuple(self._connections.values()):
             connection.close()
@@ -127,9 +134,9 @@ class PeersDaemon:
         await self._sessions.close(is_over=end is not DaemonExitReason.STOPPED)
         for task in self._tasks:
             task.cancel()
-        await self._parts.close()
+        await self._components.close()
         await self._etcd.stop()
-        self._records.close()
+        self._event_log.close()
         self._log.info("the peers daemon ends")
         return end
 
@@ -138,23 +145,23 @@ class PeersDaemon:
         busy_at = time.monotonic()
         while True:
             try:
-                await asyncio.wait_for(self._stop_event.wait(), CHECK_INTERVAL_S)
+                await asyncio.wait_for(self._stop_event.wait(), HOUSEKEEPING_INTERVAL_S)
             except TimeoutError:
                 pass
             else:
-                return DaemonExitReason.BROKEN if self._is_broken else DaemonExitReason.STOPPED
-            if self._directory.is_lost():
+                return DaemonExitReason.BROKEN if self._has_fatal_error else DaemonExitReason.STOPPED
+            if self._directory.is_lock_file_gone():
                 self._log.error("%s was removed: the groups of this machine begin anew", self._directory.path)
                 return DaemonExitReason.LOST
-            if not has_socket():
+            if not has_control_socket():
                 self._log.error("the socket was removed: the next daemon creates it again")
                 return DaemonExitReason.BROKEN
-            self._sessions.close_unused()
-            self._parts.poll()
+            self._sessions.close_unused_sessions()
+            self._components.poll()
             self._etcd.maintain_log_and_data()
-            if self._sessions.has_members():
+            if self._sessions.has_needed_sessions():
                 busy_at = time.monotonic()
-            elif time.monotonic() - busy_at > self._idle_s:
+            elif time.monotonic() - busy_at > self._idle_timeout_s:
                 return DaemonExitReason.IDLE
 
     # The event loop, for sessions
@@ -184,7 +191,7 @@ class PeersDaemon:
 
     def _stop_after_error(self, error: BaseException | None, message: str) -> None:
         self._log.error("%s", message, exc_info=error)
-        self._is_broken = True
+        self._has_fatal_error = True
         self._stop_event.set()
 
     # Connections
@@ -206,28 +213,28 @@ class PeersDaemon:
 
     def _on_connection_lost(self, connection: ControlConnection) -> None:
         del self._connections[connection.number]
-        self._service_followers.pop(connection.number, None)
-        self._requests.on_connection_lost(connection)
-        self._notify_service_followers()
+        self._service_list_subscribers.pop(connection.number, None)
+        self._request_dispatcher.on_connection_lost(connection)
+        self._notify_service_subscribers()
 
     def _handle_message(self, connection: ControlConnection, message: JsonObject) -> None:
         for name, fields in message.items():
             match name:
                 case "show":
-                    connection.send({"shown": build_snapshot(self._sessions, self._parts)})
+                    connection.send({"shown": build_snapshot(self._sessions, self._components)})
                 case "services":
-                    self._service_followers[connection.number] = None
-                    self._notify_service_followers()
+                    self._service_list_subscribers[connection.number] = None
+                    self._notify_service_subscribers()
                 case _:
-                    self._requests.handle(connection, name, fields)
+                    self._request_dispatcher.handle(connection, name, fields)
 
     # Updates for the subscribers to the list of services
 
-    def _notify_service_followers(self) -> None:
-        if not self._service_followers:
+    def _notify_service_subscribers(self) -> None:
+        if not self._service_list_subscribers:
             return
         found = list_services(self._sessions)
-        for number, before in self._service_followers.items():
+        for number, before in self._service_list_subscribers.items():
             if found != before:
-                self._service_followers[number] = found
+                self._service_list_subscribers[number] = found
                 self._connections[number].send({"services": found})

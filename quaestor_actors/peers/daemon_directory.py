@@ -11,10 +11,10 @@ from typing import IO
 
 from quaestor_actors.adapters.records.process_locks import ProcessRole, find_lock_holder
 from quaestor_actors.adapters.records.runtime_directory import make_private_directory
-from quaestor_actors.cluster.control_socket import DIRECTORY_VARIABLE, SOCKET_NAME, connect
+from quaestor_actors.cluster.control_socket import CONTROL_SOCKET_NAME, PEERS_DIRECTORY_VARIABLE, connect
 from quaestor_actors.errors import OperationError
 
-LOCK_NAME = "lock"
+LOCK_FILE_NAME = "lock"
 LOCK_TIMEOUT_S = 15.0
 """The seconds to wait for another daemon that holds the lock: it may be starting or exiting."""
 LOCK_POLL_INTERVAL_S = 0.02
@@ -33,14 +33,14 @@ class DaemonDirectory:
         self.path = path
         self._lock = lock
 
-    def is_lost(self) -> bool:
+    def is_lock_file_gone(self) -> bool:
         """Return whether the directory or the lock was removed or replaced, so that another daemon could start."""
         try:
-            return not os.path.samestat((self.path / LOCK_NAME).lstat(), os.fstat(self._lock.fileno()))
+            return not os.path.samestat((self.path / LOCK_FILE_NAME).lstat(), os.fstat(self._lock.fileno()))
         except OSError:
             return True
 
-    def is_new(self) -> bool:
+    def is_newly_created(self) -> bool:
         """Return whether no daemon has run in the directory since it was created."""
         return os.fstat(self._lock.fileno()).st_size == 0
 
@@ -56,14 +56,14 @@ class DaemonDirectory:
         # It is not new any more. This needs no space on the disk.
         os.truncate(self._lock.fileno(), 1)
         # This process has the lock, so an existing socket is its predecessor's.
-        remove_socket()
+        remove_control_socket()
         listening = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
-        listening.bind(SOCKET_NAME)
+        listening.bind(CONTROL_SOCKET_NAME)
         listening.listen(LISTEN_BACKLOG)
         return listening
 
 
-def lock_directory(path: Path) -> DaemonDirectory | None:
+def lock_daemon_directory(path: Path) -> DaemonDirectory | None:
     """Create and lock the daemon's directory, or return None if another daemon already serves it.
 
     That daemon holds the lock and listens on its control socket.
@@ -74,9 +74,9 @@ def lock_directory(path: Path) -> DaemonDirectory | None:
     """
     end = time.monotonic() + LOCK_TIMEOUT_S
     while True:
-        make_private_directory(path, variables=DIRECTORY_VARIABLE)
+        make_private_directory(path, variables=PEERS_DIRECTORY_VARIABLE)
         # The file is opened anew each time: the directory may have been removed meanwhile.
-        lock = (path / LOCK_NAME).open("a", encoding="ascii")
+        lock = (path / LOCK_FILE_NAME).open("a", encoding="ascii")
         found = DaemonDirectory(path, lock)
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -85,7 +85,9 @@ def lock_directory(path: Path) -> DaemonDirectory | None:
             if _is_daemon_listening(path):
                 return None
         else:
-            if not found.is_lost() and not (found.is_new() and find_lock_holder(ProcessRole.PEERS_DAEMON, path)):
+            if not found.is_lock_file_gone() and not (
+                found.is_newly_created() and find_lock_holder(ProcessRole.PEERS_DAEMON, path)
+            ):
                 return found
             # The directory was removed under another daemon, whose members may lead for some seconds more.
             lock.close()
@@ -94,14 +96,14 @@ def lock_directory(path: Path) -> DaemonDirectory | None:
         time.sleep(LOCK_POLL_INTERVAL_S)
 
 
-def has_socket() -> bool:
+def has_control_socket() -> bool:
     """Return whether the control socket is still in the working directory."""
-    return Path(SOCKET_NAME).exists()
+    return Path(CONTROL_SOCKET_NAME).exists()
 
 
-def remove_socket() -> None:
+def remove_control_socket() -> None:
     """Remove the control socket from the working directory."""
-    Path(SOCKET_NAME).unlink(missing_ok=True)
+    Path(CONTROL_SOCKET_NAME).unlink(missing_ok=True)
 
 
 def _is_daemon_listening(path: Path) -> bool:

@@ -15,16 +15,16 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple, NoReturn
 
-from quaestor_actors.adapters.etcd.first_start import LOST_LOG_REASON, has_lost_log, undo_unfinished_start
+from quaestor_actors.adapters.etcd.first_start import LOST_LOG_REASON, has_lost_write_ahead_log, undo_unfinished_start
 from quaestor_actors.adapters.keeper.program import execute_etcd
-from quaestor_actors.core.etcd.flags import VARIABLE_PREFIX
+from quaestor_actors.core.etcd.flags import ETCD_VARIABLE_PREFIX
 from quaestor_actors.util import running_code
 from quaestor_actors.util.etcd_program import detect_etcd_version
 
 STANDALONE_ETCD_NAME = "etcd"
 """The name of the etcd for groups on this machine alone, and the prefix of its files."""
 
-STANDALONE_ARGUMENTS = (
+STANDALONE_ETCD_ARGUMENTS = (
     *("--name=peers", f"--data-dir={STANDALONE_ETCD_NAME}", "--initial-cluster=peers=unix://localhost:2"),
     *("--listen-client-urls=unix://localhost:1", "--advertise-client-urls=unix://localhost:1"),
     *("--listen-peer-urls=unix://localhost:2", "--initial-advertise-peer-urls=unix://localhost:2"),
@@ -37,7 +37,7 @@ Its sockets are in the working directory, named like host:port.
 """
 
 
-class EtcdPlan(NamedTuple):
+class EtcdLaunchPlan(NamedTuple):
     """The settings with which the peers daemon starts an etcd."""
 
     name: str
@@ -48,11 +48,11 @@ class EtcdPlan(NamedTuple):
     """The data directory of the etcd."""
     arguments: tuple[str, ...] = ()
     """The extra arguments of the start module, after the parent's pid and the path of etcd."""
-    is_adopted: bool = False
+    outlives_daemon: bool = False
     """Whether the daemon's parent adopts the etcd, so that it outlives the daemon."""
 
 
-STANDALONE_PLAN = EtcdPlan(STANDALONE_ETCD_NAME, "quaestor_actors.peers.etcd_process", STANDALONE_ETCD_NAME)
+STANDALONE_ETCD_PLAN = EtcdLaunchPlan(STANDALONE_ETCD_NAME, "quaestor_actors.peers.etcd_process", STANDALONE_ETCD_NAME)
 
 
 def fork_etcd(program: str) -> int:
@@ -69,14 +69,14 @@ def fork_etcd(program: str) -> int:
         os._exit(1)
 
 
-def spawn_etcd(program: str, plan: EtcdPlan) -> int:
+def spawn_etcd(program: str, plan: EtcdLaunchPlan) -> int:
     """Start etcd in a way that is safe in a process with threads, and return its pid.
 
     Raises:
         OSError: the system cannot start a process now.
     """
     module = running_code.build_module_command(plan.module)
-    if plan.is_adopted:
+    if plan.outlives_daemon:
         # The shell ends at once.
         shell = ["sh", "-c", '"$@" >/dev/null 2>&1 & echo $!', "sh"]
         command = [*shell, *module, str(os.getppid()), program, *plan.arguments]
@@ -102,13 +102,13 @@ def _exec_standalone_etcd(parent: int, program: str) -> None:
     prepare_etcd_process(parent, STANDALONE_ETCD_NAME)
     data = Path(STANDALONE_ETCD_NAME).absolute()
     undo_unfinished_start(data)
-    if has_lost_log(data):
+    if has_lost_write_ahead_log(data):
         remedy = f"move {data / 'member'} away, and run `quaestor restore` with a backup"
         # The daemon reports the last error in etcd's log.
         os.write(2, json.dumps({"level": "fatal", "msg": f"{LOST_LOG_REASON}; {remedy}"}).encode() + b"\n")
         os._exit(1)
     # There is nobody to compare its data with.
-    exec_etcd(program, STANDALONE_ARGUMENTS, checks_corruption=False)
+    exec_etcd(program, STANDALONE_ETCD_ARGUMENTS, checks_corruption=False)
 
 
 def prepare_etcd_process(parent: int, name: str) -> None:
@@ -142,7 +142,7 @@ def exec_etcd(program: str, arguments: Iterable[str], *, checks_corruption: bool
         checks_corruption: whether etcd compares its data with those of others. If they differ at its start, it ends.
     """
     # Variables such as ETCD_DATA_DIR are meant for another etcd.
-    environment = {name: value for name, value in os.environ.items() if not name.startswith(VARIABLE_PREFIX)}
+    environment = {name: value for name, value in os.environ.items() if not name.startswith(ETCD_VARIABLE_PREFIX)}
     command = [*arguments, "--log-level=warn"]
     execute_etcd(
         program,

@@ -13,14 +13,14 @@ from quaestor_actors.core.peers.join_request import UnusableMessageError
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import (
-        AskFields,
+        AskMemberFields,
         ContentFields,
         FailureKind,
-        FollowFields,
-        GetFields,
+        GetStateFields,
         MemberAnswer,
-        SetFields,
-        TellFields,
+        OneWayMessageFields,
+        SetStateFields,
+        SubscribeStateFields,
     )
     from quaestor_actors.util.json_types import JsonObject
 
@@ -34,19 +34,19 @@ MAX_CHANGE_BYTES = 1_100_000
 
 It allows a value of `MAX_VALUE_BYTES` and some more keys.
 """
-MAX_KEYS = 100
+MAX_KEYS_PER_CHANGE = 100
 """The maximum number of keys in one change of a group's shared state.
 
 etcd takes 128, and the daemon needs some itself.
 """
-MAX_TEXT_BYTES = 512
+MAX_KEY_OR_NAME_BYTES = 512
 """The maximum size of a key or a name."""
-MAX_WAIT_S = 86_400.0
+MAX_REQUEST_TIMEOUT_S = 86_400.0
 """The longest time for which a member can wait for an answer."""
 _MAX_INT64 = 2**63 - 1
 
 
-def read_number(fields: JsonObject, name: str) -> int:
+def read_integer_field(fields: JsonObject, name: str) -> int:
     """Return a field that must be a non-negative integer."""
     found = fields.get(name)
     if not isinstance(found, int) or isinstance(found, bool) or not 0 <= found <= _MAX_INT64:
@@ -54,17 +54,17 @@ def read_number(fields: JsonObject, name: str) -> int:
     return found
 
 
-def read_text(fields: JsonObject, name: str, *, is_required: bool = False) -> str:
+def read_text_field(fields: JsonObject, name: str, *, is_required: bool = False) -> str:
     """Return a message's field that must be a short text, or an empty string if it is missing."""
     found = fields.get(name) or ""
-    if not isinstance(found, str) or len(found.encode()) > MAX_TEXT_BYTES:
-        raise UnusableMessageError(f"{name} must be a text of at most {MAX_TEXT_BYTES} bytes")
+    if not isinstance(found, str) or len(found.encode()) > MAX_KEY_OR_NAME_BYTES:
+        raise UnusableMessageError(f"{name} must be a text of at most {MAX_KEY_OR_NAME_BYTES} bytes")
     if is_required and not found:
         raise UnusableMessageError(f"{name} is missing")
     return found
 
 
-def read_value(fields: JsonObject) -> str | None:
+def read_value_field(fields: JsonObject) -> str | None:
     """Return a message's field `value`, which must be null or a text of at most `MAX_VALUE_BYTES`."""
     found = fields.get("value")
     if found is not None and (not isinstance(found, str) or len(found.encode()) > MAX_VALUE_BYTES):
@@ -72,13 +72,13 @@ def read_value(fields: JsonObject) -> str | None:
     return found
 
 
-def read_envelope(fields: JsonObject) -> TellFields:
+def read_tell_request(fields: JsonObject) -> OneWayMessageFields:
     """Validate and return the recipient, payload and trace of a message from one member to others.
 
     The message is for one member, for the leader or for all.
     """
-    to = None if fields.get("to") is None else read_text(fields, "to", is_required=True)
-    found = cast("TellFields", {"to": to, **_read_content(fields)})
+    to = None if fields.get("to") is None else read_text_field(fields, "to", is_required=True)
+    found = cast("OneWayMessageFields", {"to": to, **_read_message_payload(fields)})
     if (trace := fields.get("trace")) is None:
         return found
     if not isinstance(trace, dict) or not all(isinstance(value, str) for value in trace.values()):
@@ -86,32 +86,32 @@ def read_envelope(fields: JsonObject) -> TellFields:
     return {**found, "trace": cast("dict[str, str]", trace)}
 
 
-def read_question(fields: JsonObject) -> AskFields:
+def read_ask_request(fields: JsonObject) -> AskMemberFields:
     """Validate and return the fields of a request from one member to another that needs an answer."""
     timeout_s, until = fields.get("timeout_s"), fields.get("until")
     if not _is_duration(timeout_s) or not _is_duration(until, max_s=inf):
-        raise UnusableMessageError(f"timeout_s must be seconds from 0 to {MAX_WAIT_S:g}, and until a time")
-    key = read_text(fields, "key", is_required=True)
-    return {**read_envelope(fields), "id": fields.get("id"), "key": key, "timeout_s": timeout_s, "until": until}
+        raise UnusableMessageError(f"timeout_s must be seconds from 0 to {MAX_REQUEST_TIMEOUT_S:g}, and until a time")
+    key = read_text_field(fields, "key", is_required=True)
+    return {**read_tell_request(fields), "id": fields.get("id"), "key": key, "timeout_s": timeout_s, "until": until}
 
 
-def _is_duration(value: object, *, max_s: float = MAX_WAIT_S) -> TypeGuard[float]:
+def _is_duration(value: object, *, max_s: float = MAX_REQUEST_TIMEOUT_S) -> TypeGuard[float]:
     return isinstance(value, int | float) and not isinstance(value, bool) and 0 <= value <= max_s
 
 
-def read_answer(fields: JsonObject) -> tuple[str, MemberAnswer]:
+def read_member_answer(fields: JsonObject) -> tuple[str, MemberAnswer]:
     """Validate a member's answer to a request, and return the request's key with that answer.
 
     The answer may be a failure.
     """
-    key, content = read_text(fields, "key", is_required=True), _read_content(fields)
-    if kind := read_text(fields, "kind"):
+    key, content = read_text_field(fields, "key", is_required=True), _read_message_payload(fields)
+    if kind := read_text_field(fields, "kind"):
         # The daemon passes on kinds that it does not know.
         return key, {"kind": cast("FailureKind", kind), "reason": str(fields.get("reason") or "")}
     return key, content
 
 
-def _read_content(fields: JsonObject) -> ContentFields:
+def _read_message_payload(fields: JsonObject) -> ContentFields:
     """Return the payload of a message between members, which the daemon does not interpret."""
     found = {name: fields[name] for name in ("body", "bytes") if name in fields}
     if not all(isinstance(each, str) for each in found.values()):
@@ -119,33 +119,36 @@ def _read_content(fields: JsonObject) -> ContentFields:
     return cast("ContentFields", found)
 
 
-def read_follow_request(fields: JsonObject) -> FollowFields:
+def read_follow_request(fields: JsonObject) -> SubscribeStateFields:
     """Validate and return the fields of a member's request to subscribe to a shared state."""
-    since = None if fields.get("since") is None else read_number(fields, "since")
-    state = read_text(fields, "state", is_required=True)
+    since = None if fields.get("since") is None else read_integer_field(fields, "since")
+    state = read_text_field(fields, "state", is_required=True)
     return {"id": fields.get("id"), "state": state, "since": since, "unsafe": fields.get("unsafe") is True}
 
 
-def read_state_key(fields: JsonObject) -> GetFields:
+def read_state_key(fields: JsonObject) -> GetStateFields:
     """Validate and return the state name and the key in a request to read a shared state."""
-    return {"state": read_text(fields, "state", is_required=True), "key": read_text(fields, "key", is_required=True)}
+    return {
+        "state": read_text_field(fields, "state", is_required=True),
+        "key": read_text_field(fields, "key", is_required=True),
+    }
 
 
-def read_change(fields: JsonObject) -> SetFields:
+def read_state_change(fields: JsonObject) -> SetStateFields:
     """Validate and return the fields of a request to change a shared state, with its conditions."""
     state, values, revisions = (
-        read_text(fields, "state", is_required=True),
+        read_text_field(fields, "state", is_required=True),
         fields.get("values"),
         fields.get("revisions"),
     )
     revisions = {} if revisions is None else revisions
     if not isinstance(values, dict) or not isinstance(revisions, dict):
         raise UnusableMessageError("values and revisions must be objects whose keys are those of the state")
-    if len(values) > MAX_KEYS or len(revisions) > MAX_KEYS:
-        raise UnusableMessageError(f"values and revisions must have at most {MAX_KEYS} keys")
+    if len(values) > MAX_KEYS_PER_CHANGE or len(revisions) > MAX_KEYS_PER_CHANGE:
+        raise UnusableMessageError(f"values and revisions must have at most {MAX_KEYS_PER_CHANGE} keys")
     for key in (*values, *revisions):
-        if not 0 < len(key.encode()) <= MAX_TEXT_BYTES:
-            raise UnusableMessageError(f"a key must be a text of 1 to {MAX_TEXT_BYTES} bytes")
+        if not 0 < len(key.encode()) <= MAX_KEY_OR_NAME_BYTES:
+            raise UnusableMessageError(f"a key must be a text of 1 to {MAX_KEY_OR_NAME_BYTES} bytes")
     size = sum(len(key.encode()) + _measure_json_value(value) for key, value in values.items())
     if size > MAX_CHANGE_BYTES:
         raise UnusableMessageError(f"a change must have at most {MAX_CHANGE_BYTES:,} bytes, not {size:,}")
@@ -153,8 +156,8 @@ def read_change(fields: JsonObject) -> SetFields:
         "id": fields.get("id"),
         "state": state,
         "values": cast("dict[str, str | None]", values),
-        "revisions": {key: read_number(revisions, key) for key in revisions},
-        "token": None if fields.get("token") is None else read_number(fields, "token"),
+        "revisions": {key: read_integer_field(revisions, key) for key in revisions},
+        "token": None if fields.get("token") is None else read_integer_field(fields, "token"),
         "unsafe": fields.get("unsafe") is True,
     }
 

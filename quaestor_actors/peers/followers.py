@@ -16,23 +16,23 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, TypeVar
 
 from quaestor_actors.adapters.etcd.store import EtcdStore
-from quaestor_actors.adapters.etcd.store_thread import TaskSpawner, describe_failure, receive_event
+from quaestor_actors.adapters.etcd.store_thread import TaskSpawner, build_watch_failure_event, receive_event
 from quaestor_actors.core import follower
-from quaestor_actors.core.follower import FollowerPhase, KeyFollower
+from quaestor_actors.core.follower import KeyWatcherPhase, KeyWatcherState
 from quaestor_actors.core.store import Deleted, KeyValue, Listing, StoreDeniedError, StoreError, WatchBatch
 from quaestor_actors.core.store_requests import (
-    CheckKeys,
-    FollowingFailed,
     KeyChangesReceived,
-    KeysChecked,
     KeysListed,
+    KeysListedForCheck,
     ListAllKeys,
+    ListKeysForCheck,
+    ListOrWatchFailed,
     WatchKeys,
 )
 from quaestor_actors.peers.connection import ControlConnection
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.protocol import FailureKind, StateEntryFields, StateFields
+    from quaestor_actors.cluster.protocol import FailureKind, StateEntryFields, StateUpdateFields
     from quaestor_actors.util.json_types import Json
 
 MESSAGE_PART_BYTES = 200_000
@@ -45,7 +45,7 @@ Entry = TypeVar("Entry", bound=KeyValue | Deleted)
 
 
 @dataclass(eq=False, slots=True)
-class StateReader:
+class SharedStateSubscriber:
     """One member's subscription to one shared state of its group."""
 
     connection: ControlConnection
@@ -60,7 +60,7 @@ class StateReader:
     """The etcd revision up to which the member has received all changes, or 0 if it has nothing yet."""
     stale_reason: str = ""
     """The reason last sent to the member for why its copy of the shared state may be stale."""
-    watch: StateWatch | None = None
+    watch: SharedStateWatch | None = None
     """The etcd watch that serves this subscriber, or None if the subscription has ended."""
 
     def send(self, line: bytes) -> None:
@@ -85,30 +85,30 @@ class StateReader:
 
 
 @dataclass(frozen=True, slots=True)
-class StateWatches:
+class SharedStateWatchRegistry:
     """All watches of shared states in one etcd."""
 
     etcd: EtcdStore
     loop: TaskSpawner
     get_revision_offset: Callable[[], int]
     """A function that returns the offset that is added to each revision that members see."""
-    by_prefix: dict[str, set[StateWatch]] = field(default_factory=dict)
+    watches_by_prefix: dict[str, set[SharedStateWatch]] = field(default_factory=dict)
 
-    def add_reader(self, reader: StateReader, prefix: str, check_etcd: Callable[[], Awaitable[str]]) -> None:
+    def add_reader(self, reader: SharedStateSubscriber, prefix: str, check_etcd: Callable[[], Awaitable[str]]) -> None:
         """Start an etcd watch that sends a shared state to a new subscriber.
 
         `check_etcd` returns why this etcd must not be used, or an empty text.
         """
-        state = KeyFollower(resumes_watch=True)
+        state = KeyWatcherState(should_resume_broken_watch=True)
         if reader.since is not None:
             reader.revision = reader.since - self.get_revision_offset()
             state = follower.schedule_watch_resumption(
                 replace(state, revision=reader.revision, relist_reason=""), _read_loop_time()
             )
-        StateWatch(self, prefix, reader, state, check_etcd=check_etcd)
+        SharedStateWatch(self, prefix, reader, state, check_etcd=check_etcd)
 
 
-class StateWatch:
+class SharedStateWatch:
     """Watches one shared state in etcd, and sends its changes to subscribers that are in step.
 
     It waits for a slow reader only if that is its only one.
@@ -116,10 +116,10 @@ class StateWatch:
 
     def __init__(
         self,
-        watches: StateWatches,
+        watches: SharedStateWatchRegistry,
         prefix: str,
-        reader: StateReader,
-        state: KeyFollower,
+        reader: SharedStateSubscriber,
+        state: KeyWatcherState,
         *,
         check_etcd: Callable[[], Awaitable[str]] | None = None,
         unsent: Sequence[KeyValue | Deleted] = (),
@@ -134,9 +134,9 @@ class StateWatch:
             check_etcd: returns why this etcd must not be used, or an empty text; None: it is in use already.
             unsent: changes that the reader has yet to get.
         """
-        self._watches, self._prefix, self._state, self._check_etcd = watches, prefix, state, check_etcd
-        self.readers: set[StateReader] = set()
-        self._events: asyncio.Queue[follower.FollowerEvent] = asyncio.Queue(maxsize=1)
+        self._watches, self._prefix, self._follower_state, self._check_etcd = watches, prefix, state, check_etcd
+        self.readers: set[SharedStateSubscriber] = set()
+        self._events: asyncio.Queue[follower.KeyWatcherEvent] = asyncio.Queue(maxsize=1)
         self._is_idle = False
         """Whether the watch waits for the next event, and its subscribers have received everything."""
         self._request_tasks: list[asyncio.Task[None]] = []
@@ -145,18 +145,18 @@ class StateWatch:
         They are either the listing, or the watch and its last check.
         """
         self._adopt_reader(reader)
-        watches.by_prefix.setdefault(prefix, set()).add(self)
+        watches.watches_by_prefix.setdefault(prefix, set()).add(self)
         self._task = watches.loop.spawn(self._follow_state(unsent))
 
     def close(self) -> None:
         """Cancel all requests to etcd, and unregister this watch."""
         for task in (self._task, *self._request_tasks):
             task.cancel()
-        self._watches.by_prefix[self._prefix].remove(self)
-        if not self._watches.by_prefix[self._prefix]:
-            del self._watches.by_prefix[self._prefix]
+        self._watches.watches_by_prefix[self._prefix].remove(self)
+        if not self._watches.watches_by_prefix[self._prefix]:
+            del self._watches.watches_by_prefix[self._prefix]
 
-    def _adopt_reader(self, reader: StateReader) -> None:
+    def _adopt_reader(self, reader: SharedStateSubscriber) -> None:
         reader.leave_watch()
         reader.watch = self
         self.readers.add(reader)
@@ -164,58 +164,67 @@ class StateWatch:
     async def _follow_state(self, unsent: Sequence[KeyValue | Deleted]) -> None:
         await self._send_changes(unsent)
         while self.readers:
-            self._state, requests = follower.take_due_requests(self._state, _read_loop_time())
+            self._follower_state, requests = follower.take_due_requests(self._follower_state, _read_loop_time())
             for request in requests:
                 self._start_request(request)
             self._is_idle = True
             self._merge_equivalent_watches()
-            event = await receive_event(self._events, self._state)
+            event = await receive_event(self._events, self._follower_state)
             self._is_idle = False
             await self._apply_event(event)
 
-    async def _apply_event(self, event: follower.FollowerEvent) -> None:
+    async def _apply_event(self, event: follower.KeyWatcherEvent) -> None:
         hashed = event
         if isinstance(event, KeyChangesReceived):
             hashed = replace(event, batch=replace(event.batch, events=_hash_values(event.batch.events)))
-        state, update = follower.handle_follower_event(self._state, hashed, _read_loop_time())
-        was_current, self._state = self._state.is_current, follower.clear_resolved_outage(state)
+        state, update = follower.handle_key_watcher_event(self._follower_state, hashed, _read_loop_time())
+        was_current, self._follower_state = (
+            self._follower_state.are_keys_up_to_date,
+            follower.clear_resolved_outage(state),
+        )
         if isinstance(event, KeyChangesReceived) and isinstance(update, WatchBatch):
             await self._send_changes(event.batch.events)
-        stale_reason = state.relist_reason if self._state.outage is None else self._state.outage.reason
+        stale_reason = (
+            state.relist_reason if self._follower_state.outage is None else self._follower_state.outage.reason
+        )
         for reader in tuple(self.readers):
             has_copy = reader.since is None and reader.revision > 0
-            if isinstance(update, FollowingFailed) and update.is_refused and not has_copy:
+            if isinstance(update, ListOrWatchFailed) and update.is_refused and not has_copy:
                 reader.fail("input", update.reason)
-            elif reader.since is not None and not state.is_current:
+            elif reader.since is not None and not state.are_keys_up_to_date:
                 reader.fail("gone", f"the changes since {reader.since} are not kept any more: {state.relist_reason}")
             elif reader.since is None and stale_reason != reader.stale_reason:
                 reader.stale_reason = stale_reason
                 reader.connection.send({"stale": {"id": reader.request_id, "reason": stale_reason or None}})
-        if was_current and not state.is_current:
+        if was_current and not state.are_keys_up_to_date:
             # Each reader gets the whole state at its own speed.
             for reader in tuple(self.readers)[1:]:
-                StateWatch(self._watches, self._prefix, reader, self._state)
+                SharedStateWatch(self._watches, self._prefix, reader, self._follower_state)
 
     # Sharing one watch
 
     def _merge_equivalent_watches(self) -> None:
-        for other in tuple(self._watches.by_prefix[self._prefix] - {self}):
+        for other in tuple(self._watches.watches_by_prefix[self._prefix] - {self}):
             for kept, ended in ((other, self), (self, other)):
-                if kept._can_serve(ended):  # noqa: SLF001 - of this class
+                if kept._can_replace_watch(ended):  # noqa: SLF001 - of this class
                     for reader in tuple(ended.readers):
                         kept._adopt_reader(reader)  # noqa: SLF001 - of this class
 
-    def _can_serve(self, other: StateWatch) -> bool:
+    def _can_replace_watch(self, other: SharedStateWatch) -> bool:
         """Return whether this watch can serve the subscribers of another watch as well.
 
         It must send all that they miss, and check what they know.
         """
-        if not all(each.readers and each._is_idle and each._state.is_verified for each in (self, other)):  # noqa: SLF001 - of this class
+        if not all(each.readers and each._is_idle and each._follower_state.is_watch_verified for each in (self, other)):  # noqa: SLF001 - of this class
             return False
-        own, theirs = self._state, other._state
-        if theirs.hashes is None:
+        own, theirs = self._follower_state, other._follower_state
+        if theirs.hashes_by_key is None:
             return own.revision == theirs.revision
-        return own.hashes is not None and own.revision <= theirs.revision and own.hashes.has_same_entries(theirs.hashes)
+        return (
+            own.hashes_by_key is not None
+            and own.revision <= theirs.revision
+            and own.hashes_by_key.has_same_entries(theirs.hashes_by_key)
+        )
 
     # Sending
 
@@ -235,33 +244,33 @@ class StateWatch:
                 for line in lines[known]:
                     reader.send(line)
             else:
-                state = replace(self._state, phase=FollowerPhase.NONE, pending_check=None)
-                StateWatch(self._watches, self._prefix, reader, state, unsent=changes)
+                state = replace(self._follower_state, phase=KeyWatcherPhase.NONE, pending_consistency_check=None)
+                SharedStateWatch(self._watches, self._prefix, reader, state, unsent=changes)
                 continue
             reader.revision = revision
 
     # Requests to etcd
 
-    def _start_request(self, request: follower.FollowerRequest) -> None:
-        assert isinstance(request, ListAllKeys | WatchKeys | CheckKeys)  # noqa: S101 - there is no lease
-        kept = 1 if isinstance(request, CheckKeys) else 0
+    def _start_request(self, request: follower.KeyWatcherRequest) -> None:
+        assert isinstance(request, ListAllKeys | WatchKeys | ListKeysForCheck)  # noqa: S101 - there is no lease
+        kept = 1 if isinstance(request, ListKeysForCheck) else 0
         for task in self._request_tasks[kept:]:
             task.cancel()
         self._request_tasks[kept:] = [self._watches.loop.spawn(self._perform_request(request))]
 
-    async def _perform_request(self, request: ListAllKeys | WatchKeys | CheckKeys) -> None:
+    async def _perform_request(self, request: ListAllKeys | WatchKeys | ListKeysForCheck) -> None:
         etcd, number, answer = self._watches.etcd, request.number, self._events.put
         try:
-            await self._refuse_unusable_etcd()
+            await self._require_usable_etcd()
             match request:
                 case ListAllKeys():
                     await answer(
                         KeysListed(number=number, listing=await self._list_and_send_state(tuple(self.readers)))
                     )
-                case CheckKeys():
-                    is_unchanged = (await etcd.get(self._prefix)).revision == request.unless_revision
+                case ListKeysForCheck():
+                    is_unchanged = (await etcd.get(self._prefix)).revision == request.skip_if_at_revision
                     await answer(
-                        KeysChecked(
+                        KeysListedForCheck(
                             number=number, listing=None if is_unchanged else await self._list_and_send_state(())
                         )
                     )
@@ -270,14 +279,14 @@ class StateWatch:
                         async for batch in batches:
                             await answer(KeyChangesReceived(number=number, batch=batch))
         except StoreError as error:
-            await answer(describe_failure(number, error))
+            await answer(build_watch_failure_event(number, error))
 
-    async def _refuse_unusable_etcd(self) -> None:
+    async def _require_usable_etcd(self) -> None:
         if self._check_etcd is not None and (reason := await self._check_etcd()):
             raise StoreDeniedError(reason)
         self._check_etcd = None
 
-    async def _list_and_send_state(self, readers: Sequence[StateReader]) -> Listing:
+    async def _list_and_send_state(self, readers: Sequence[SharedStateSubscriber]) -> Listing:
         """Read the whole shared state from etcd, and send it to the given subscribers.
 
         Return the listing, with hashes in place of its values.
@@ -305,7 +314,7 @@ def _hash_values(entries: Iterable[Entry]) -> tuple[Entry, ...]:
     return tuple(replace(each, value=str(hash(each.value))) if isinstance(each, KeyValue) else each for each in entries)
 
 
-async def _send_with_backpressure(reader: StateReader, lines: Iterable[bytes]) -> None:
+async def _send_with_backpressure(reader: SharedStateSubscriber, lines: Iterable[bytes]) -> None:
     """Send lines to a subscriber, waiting before each until its connection is writable."""
     for line in lines:
         await reader.connection.wait_until_writable()
@@ -328,7 +337,7 @@ def _encode_lines(
     parts = list(_split_into_parts(prefix, entries, offset))
     for part in parts:
         is_last = part is parts[-1] and not has_more
-        fields: StateFields = {
+        fields: StateUpdateFields = {
             "revision": revision + offset,
             "entries": part,
             "is_whole": is_whole,

@@ -14,7 +14,7 @@ from math import inf
 from typing import TYPE_CHECKING, NamedTuple
 
 from quaestor_actors.adapters.etcd.store import EtcdStore
-from quaestor_actors.adapters.etcd.store_thread import RequestPerformer, TaskSpawner
+from quaestor_actors.adapters.etcd.store_thread import StoreRequestExecutor, TaskSpawner
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock, read_boot_id
 from quaestor_actors.adapters.machine.watched_process import WatchedProcess, close_pidfd, open_pidfd
 from quaestor_actors.cluster.control_socket import encode_line
@@ -38,45 +38,45 @@ from quaestor_actors.core.peers.session_state import (
     PeerDisconnected,
     PeerProcessEnded,
     PeersSession,
-    SessionRules,
+    SessionSettings,
     StopLeading,
     WatchProcess,
 )
 from quaestor_actors.core.process_id import ProcessId
-from quaestor_actors.core.revision_offset import to_revision
-from quaestor_actors.core.states import GroupEventState
+from quaestor_actors.core.revision_offset import to_etcd_revision
+from quaestor_actors.core.states import PeerGroupEventState
 from quaestor_actors.core.store import Delete, HasRevision, Operation, Put, StoreDeniedError, StoreError
 from quaestor_actors.core.store_requests import (
-    ChangeFailed,
     ChangeStore,
     ClockAdvanced,
-    LeaseHeld,
-    StoreChanged,
+    LeaseConfirmed,
+    TransactionFailed,
+    TransactionFinished,
 )
-from quaestor_actors.peers.change_queue import ChangeQueue
+from quaestor_actors.peers.change_queue import EtcdChangeQueue
 from quaestor_actors.peers.connection import ControlConnection
 from quaestor_actors.peers.records import GroupEventLog
-from quaestor_actors.peers.stores import ChosenStore
+from quaestor_actors.peers.stores import ChosenEtcd
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import (
-        DaemonMessage,
-        FailedFields,
         FailureKind,
-        GetFields,
-        GroupFields,
+        GetStateFields,
+        GroupUpdateFields,
         JoinedFields,
-        SetFields,
-        StopFields,
-        ValueFields,
-        WrittenFields,
+        MessageFromDaemon,
+        RequestFailedFields,
+        SetStateFields,
+        StopLeadingFields,
+        ValueReplyFields,
+        WriteSucceededFields,
     )
     from quaestor_actors.cluster.snapshot import LeaderDocument, PeerDocument
-    from quaestor_actors.peers.links import Link
-    from quaestor_actors.peers.states import SharedStates
+    from quaestor_actors.peers.links import PeersDaemonLink
+    from quaestor_actors.peers.states import SharedStateServer
     from quaestor_actors.util.json_types import Json
 
-ERROR_REPORT_DELAY_S = 2.0
+ETCD_ERROR_REPORT_DELAY_S = 2.0
 """The seconds for which etcd may fail before the group members are told.
 
 The daemon's own etcd needs one second to start.
@@ -90,7 +90,7 @@ The whole delay is at least `MIN_UPDATE_DELAY_S`.
 It is longer in a large group, because each member gets each update. So hundreds can join at once. A new leader is sent
 at once.
 """
-COPY_POLL_INTERVAL_S = 0.02
+STATE_COPY_POLL_INTERVAL_S = 0.02
 """The seconds between two checks whether a new leader's copies of the shared states are up to date."""
 
 DAEMON_CAPABILITIES = ("messages", "states")
@@ -99,7 +99,7 @@ DAEMON_CAPABILITIES = ("messages", "states")
 The SDK checks them, because a daemon may keep running after an upgrade.
 """
 
-NO_LEADER = "no leader"
+NO_LEADER_LABEL = "no leader"
 
 
 class LeaderTerm(NamedTuple):
@@ -130,7 +130,7 @@ class GroupSession:
 
     def __init__(
         self,
-        store: ChosenStore,
+        store: ChosenEtcd,
         *,
         loop: TaskSpawner,
         connections: Mapping[int, ControlConnection],
@@ -153,21 +153,21 @@ class GroupSession:
             explain_etcd_outage: returns why etcd does not run; empty: that is unknown.
         """
         self.store = store
-        self.rules = SessionRules(boot=read_boot_id(), ttl_s=store.spec.lease_ttl_s)
-        self.renewal_s = 0.0
+        self.rules = SessionSettings(boot=read_boot_id(), ttl_s=store.spec.lease_ttl_s)
+        self.last_lease_renewal_s = 0.0
         """The seconds that the last renewal of the lease took."""
         self._loop = loop
         self._connections = connections
         self._lease = lease
         self._save_lease = save_lease
-        self._records = records
-        self._members_changed = members_changed
+        self._event_log = records
+        self._on_members_changed = members_changed
         self._explain_etcd_outage = explain_etcd_outage
         self._watched_processes: dict[int, WatchedProcess] = {}
-        self._informed_connections: set[int] = set()
+        self._up_to_date_connections: set[int] = set()
         """The connections that know the current state of their group, and get the changes."""
         self._pending_updates: dict[str, _PendingGroupUpdate] = {}
-        self._delayed_term_messages: dict[int, list[DaemonMessage]] = {}
+        self._delayed_term_messages: dict[int, list[MessageFromDaemon]] = {}
         """The leadership messages that wait for a member's shared states to be refreshed, by connection.
 
         They are delayed until the member's copies include a restore.
@@ -178,7 +178,7 @@ class GroupSession:
         self._error_report_timer: asyncio.TimerHandle | None = None
         self.etcd_error = ""
         """The reason why etcd has not answered for some time, or empty if it answers."""
-        self.link: Link | None = None
+        self.link: PeersDaemonLink | None = None
         """The link to the peers daemons of other hosts, or None if there is none."""
         self._log = logging.getLogger("peers")
         self._etcd = EtcdStore(
@@ -188,9 +188,9 @@ class GroupSession:
             keep_alive_timeout_s=self._keep_alive_timeout_s,
             readable_key=keys.PREFIX,
         )
-        self._states: SharedStates | None = None
-        self._performer = RequestPerformer([self._etcd], prefix=keys.PREFIX, owner=None, on_event=self.apply)
-        self._changes = ChangeQueue(partial(self._performer.begin, loop))
+        self._states: SharedStateServer | None = None
+        self._performer = StoreRequestExecutor([self._etcd], prefix=keys.PREFIX, owner=None, on_event=self.apply)
+        self._change_queue = EtcdChangeQueue(partial(self._performer.start_request, loop))
         self.state: PeersSession = session.create_session(now=read_boot_clock(), lease=lease)
         self.apply(ClockAdvanced())
 
@@ -198,9 +198,9 @@ class GroupSession:
     def _keep_alive_timeout_s(self) -> float:
         # If an etcd does not answer before the next request is due, another endpoint may. If there is none, a new
         # connection would only cost time on a busy machine.
-        return self.rules.refresh_s if len(self.store.spec.endpoints) > 1 else self.rules.ttl_s / 2
+        return self.rules.refresh_interval_s if len(self.store.spec.endpoints) > 1 else self.rules.ttl_s / 2
 
-    def update_store(self, store: ChosenStore) -> None:
+    def update_store(self, store: ChosenEtcd) -> None:
         """Switch to changed connection settings for this session's etcd.
 
         The lease and the terms continue.
@@ -217,8 +217,8 @@ class GroupSession:
         if self._is_closed:
             return
         now, before = read_boot_clock(), self.state
-        if isinstance(event, LeaseHeld):
-            self.renewal_s = now - before.follower.lease_requested_at
+        if isinstance(event, LeaseConfirmed):
+            self.last_lease_renewal_s = now - before.follower.lease_requested_at
         self.state, effects = session.decide(before, event, now, self.rules)
         lease = 0 if self.state.lease is None else self.state.lease.number
         if lease != self._lease:
@@ -228,8 +228,8 @@ class GroupSession:
         self._refresh_states_after_restore(before, effects)
         for effect in effects:
             self._perform_effect(effect)
-        if isinstance(event, StoreChanged | ChangeFailed):
-            self._changes.on_change_answered()
+        if isinstance(event, TransactionFinished | TransactionFailed):
+            self._change_queue.on_change_answered()
         if self.state.last_error and (isinstance(event, LeaveRequested) or not before.last_error):
             self._release_leaving_members()
         if isinstance(event, JoinRequested) and self.etcd_error:
@@ -237,7 +237,7 @@ class GroupSession:
         # The services of other hosts count, too, if this one keeps the etcd together with them.
         of_members = JoinAccepted | ForgetMember if self.store.this is None else GroupChanged | ForgetMember
         if any(isinstance(effect, of_members) for effect in effects):
-            self._members_changed()
+            self._on_members_changed()
         self._set_timer()
 
     def _refresh_states_after_restore(self, before: PeersSession, effects: Iterable[Effect]) -> None:
@@ -248,7 +248,7 @@ class GroupSession:
         for name in (each.group for each in effects if isinstance(each, GroupChanged)):
             previous, current = (each.groups.get(name, GroupState()) for each in (before, self.state))
             if previous.is_being_restored and not current.is_being_restored:
-                self._states.replace_copies(name)
+                self._states.resend_states_after_restore(name)
 
     def _perform_effect(self, effect: Effect) -> None:
         match effect:
@@ -266,9 +266,9 @@ class GroupSession:
             ):
                 self._notify_member(effect)
             case ChangeStore():
-                self._changes.add(effect)
+                self._change_queue.add(effect)
             case _:
-                self._performer.begin(self._loop, effect)
+                self._performer.start_request(self._loop, effect)
 
     async def close(self, *, is_over: bool) -> None:
         """Close the connection to etcd.
@@ -299,22 +299,22 @@ class GroupSession:
     # Members' values
 
     @property
-    def states(self) -> SharedStates:
+    def states(self) -> SharedStateServer:
         """The manager of the groups' shared states.
 
         It is created on first use, because most groups have none.
         """
         if self._states is None:
-            from quaestor_actors.peers.states import SharedStates  # noqa: PLC0415
+            from quaestor_actors.peers.states import SharedStateServer  # noqa: PLC0415
 
-            self._states = SharedStates(
+            self._states = SharedStateServer(
                 self.store, self._loop, get_session=lambda: self.state, get_last_error=lambda: self.etcd_error
             )
         return self._states
 
     def count_state_changes(self, group: str) -> int:
         """Return how often the members on this host have changed the shared states of a group."""
-        return 0 if self._states is None else self._states.changes_by_group[group]
+        return 0 if self._states is None else self._states.change_count_by_group[group]
 
     def write_value(
         self, connection: ControlConnection, request: Json, key: str, *, value: str | None, token: int
@@ -336,18 +336,18 @@ class GroupSession:
         answer = self._fetch_value(self.state.local_members[connection.number], request, key)
         self._loop.spawn(self._send_answer(connection, request, answer))
 
-    def write_state(self, connection: ControlConnection, request: Json, fields: SetFields) -> None:
+    def write_state(self, connection: ControlConnection, request: Json, fields: SetStateFields) -> None:
         """Change keys of a shared state for a member, and send it the outcome."""
         answer = self.states.write(connection, self.state.local_members[connection.number], fields)
         self._loop.spawn(self._send_answer(connection, request, _build_write_outcome(answer, request)))
 
-    def read_state(self, connection: ControlConnection, request: Json, fields: GetFields) -> None:
+    def read_state(self, connection: ControlConnection, request: Json, fields: GetStateFields) -> None:
         """Read a key of a shared state, and send its value to the member that has asked."""
         answer = self.states.read(self.state.local_members[connection.number].group, fields["state"], fields["key"])
         self._loop.spawn(self._send_answer(connection, request, _build_value_message(answer, request)))
 
     async def _send_answer(
-        self, connection: ControlConnection, request: Json, answer: Awaitable[DaemonMessage]
+        self, connection: ControlConnection, request: Json, answer: Awaitable[MessageFromDaemon]
     ) -> None:
         try:
             connection.send(await answer)
@@ -360,18 +360,18 @@ class GroupSession:
 
     async def _write_fenced_value(
         self, local: LocalMember, request: Json, key: str, value: str | None, token: int
-    ) -> DaemonMessage:
+    ) -> MessageFromDaemon:
         path = keys.build_value_key(local.group, key)
         operation: Operation = Delete(key=path) if value is None else Put(key=path, value=value)
         # The key with which a member leads is never changed, so its last revision is the token of the term.
         candidate = keys.build_candidate_key(local.group, self._lease, local.peer.identifier)
-        revision = to_revision(token, self.state.token_offset)
+        revision = to_etcd_revision(token, self.state.token_offset)
         outcome = await self._etcd.transact([operation], conditions=[HasRevision(key=candidate, mod_revision=revision)])
         if outcome.succeeded:
             return {"written": {"id": request, "revision": outcome.revision + self.state.token_offset}}
         return {"failed": {"id": request, "kind": "not_leader", "reason": f"the term {token} is over"}}
 
-    async def _fetch_value(self, local: LocalMember, request: Json, key: str) -> DaemonMessage:
+    async def _fetch_value(self, local: LocalMember, request: Json, key: str) -> MessageFromDaemon:
         path = keys.build_value_key(local.group, key)
         listing = await self._etcd.get(path)
         found = next((entry.value for entry in listing.entries), None)
@@ -414,53 +414,57 @@ class GroupSession:
         connection = self._connections.get(effect.number)
         if isinstance(effect, ForgetMember):
             self._forget_process(effect.number)
-            self._informed_connections.discard(effect.number)
+            self._up_to_date_connections.discard(effect.number)
         if connection is None:
             return
         match effect:
             case JoinAccepted():
                 connection.send({"joined": self._build_joined_message(effect.number)})
-                self._informed_connections.add(effect.number)
+                self._up_to_date_connections.add(effect.number)
             case JoinRefused():
                 self._forget_process(effect.number)
                 connection.refuse(effect.kind, effect.reason)
             case LeadershipStatus():
                 token = effect.token + self.state.token_offset if effect.token else None
-                self._send_term(connection, {"leads": {"token": token, "until": effect.until}}, has_term=bool(token))
+                self._send_leadership_message(
+                    connection, {"leads": {"token": token, "until": effect.until}}, has_term=bool(token)
+                )
             case StopLeading():
-                stop: StopFields = {"token": effect.token + self.state.token_offset, "why": effect.why}
-                self._send_term(connection, {"stop": stop}, has_term=False)
+                stop: StopLeadingFields = {"token": effect.token + self.state.token_offset, "why": effect.why}
+                self._send_leadership_message(connection, {"stop": stop}, has_term=False)
             case ForgetMember():
                 connection.send({"left": {}})
                 connection.close()
             case HandOverAnswered():
-                request = effect.request or None
+                request = effect.request_number or None
                 if effect.kind is None:
                     connection.send({"handed": {"id": request, "to": effect.to}})
                 else:
                     connection.send({"failed": {"id": request, "kind": effect.kind, "reason": effect.reason}})
 
-    def _send_term(self, connection: ControlConnection, message: DaemonMessage, *, has_term: bool) -> None:
+    def _send_leadership_message(
+        self, connection: ControlConnection, message: MessageFromDaemon, *, has_term: bool
+    ) -> None:
         """Send a member a message about its leadership, delayed while its shared states are outdated.
 
         The messages stay in order. A leader with an outdated copy would overwrite restored values.
         """
         if connection.number in self._delayed_term_messages:
             self._delayed_term_messages[connection.number].append(message)
-        elif has_term and self._has_outdated_copy(connection):
+        elif has_term and self._has_outdated_state_copy(connection):
             self._delayed_term_messages[connection.number] = [message]
-            self._loop.spawn(self._send_delayed(connection))
+            self._loop.spawn(self._send_delayed_term_messages(connection))
         else:
             connection.send(message)
 
-    async def _send_delayed(self, connection: ControlConnection) -> None:
-        while self._has_outdated_copy(connection):  # noqa: ASYNC110 - a reader ends in many ways
-            await asyncio.sleep(COPY_POLL_INTERVAL_S)
+    async def _send_delayed_term_messages(self, connection: ControlConnection) -> None:
+        while self._has_outdated_state_copy(connection):  # noqa: ASYNC110 - a reader ends in many ways
+            await asyncio.sleep(STATE_COPY_POLL_INTERVAL_S)
         for message in self._delayed_term_messages.pop(connection.number):
             connection.send(message)
 
-    def _has_outdated_copy(self, connection: ControlConnection) -> bool:
-        return self._states is not None and self._states.has_outdated_copy(connection.number)
+    def _has_outdated_state_copy(self, connection: ControlConnection) -> bool:
+        return self._states is not None and self._states.is_awaiting_restored_state(connection.number)
 
     def _build_joined_message(self, number: int) -> JoinedFields:
         local = self.state.local_members[number]
@@ -489,7 +493,7 @@ class GroupSession:
         elif update.timer is None:
             delay_s = max(MIN_UPDATE_DELAY_S, UPDATE_DELAY_PER_MEMBER_S * len(group.members))
             update.timer = asyncio.get_running_loop().call_later(delay_s, self._send_group_update, effect.group)
-        self._record_changes(effect, group)
+        self._record_group_events(effect, group)
 
     def _send_group_update(self, name: str) -> None:
         update, group = self._pending_updates.pop(name, None), self.state.groups.get(name, GroupState())
@@ -497,7 +501,7 @@ class GroupSession:
             return
         if update.timer is not None:
             update.timer.cancel()
-        fields: GroupFields = {
+        fields: GroupUpdateFields = {
             "changed": list(update.changed_peers.values()),
             "gone": [{"identifier": identifier, "why": why} for identifier, why in update.departure_reasons.items()],
             "leader": build_leader_document(group, self.state.token_offset),
@@ -506,7 +510,7 @@ class GroupSession:
         line = encode_line({"group": fields})
         for number, local in self.state.local_members.items():
             connection = self._connections.get(number)
-            if connection is not None and local.group == name and number in self._informed_connections:
+            if connection is not None and local.group == name and number in self._up_to_date_connections:
                 connection.send_line(line)
 
     # Errors of etcd
@@ -530,7 +534,7 @@ class GroupSession:
             self._report_etcd_error("")
         if self.state.last_error and self._error_report_timer is None:
             self._error_report_timer = asyncio.get_running_loop().call_later(
-                ERROR_REPORT_DELAY_S, self._on_error_report_timer
+                ETCD_ERROR_REPORT_DELAY_S, self._on_error_report_timer
             )
 
     def _on_error_report_timer(self) -> None:
@@ -558,13 +562,13 @@ class GroupSession:
 
     # Events for people
 
-    def _record_changes(self, effect: GroupChanged, group: GroupState) -> None:
+    def _record_group_events(self, effect: GroupChanged, group: GroupState) -> None:
         """Record each new leader, and the members that joined or left on this host."""
         change, name = effect.change, effect.group
         before = self.terms.get(name)
-        leader = NO_LEADER if group.leader is None else group.leader.value
+        leader = NO_LEADER_LABEL if group.leader is None else group.leader.value
         if change.has_new_leader and effect.is_initial_snapshot:
-            begun = self._records.find_term_start(name, leader)
+            begun = self._event_log.find_term_start_event(name, leader)
             self.terms[name] = LeaderTerm(leader, *((None, "") if begun is None else (begun.at, begun.reason)))
         elif change.has_new_leader:
             self.terms[name] = LeaderTerm(leader, time.time(), change.leader_change_reason)
@@ -576,7 +580,7 @@ class GroupSession:
             _build_event(
                 f"{name}/{peer.identifier}",
                 None,
-                GroupEventState.JOINED.value,
+                PeerGroupEventState.JOINED.value,
                 f"pid {peer.process.pid}",
                 pid=peer.process.pid,
             )
@@ -586,8 +590,8 @@ class GroupSession:
         events += [
             _build_event(
                 f"{name}/{peer.identifier}",
-                GroupEventState.JOINED.value,
-                GroupEventState.GONE.value,
+                PeerGroupEventState.JOINED.value,
+                PeerGroupEventState.GONE.value,
                 why,
                 pid=peer.process.pid,
             )
@@ -598,7 +602,7 @@ class GroupSession:
             events.append(
                 _build_event(name, None if before is None else before.leader, leader, change.leader_change_reason)
             )
-        self._records.append(events)
+        self._event_log.append(events)
 
 
 def build_leader_document(group: GroupState, offset: int) -> LeaderDocument | None:
@@ -611,14 +615,16 @@ def build_leader_document(group: GroupState, offset: int) -> LeaderDocument | No
     return {"identifier": group.leader.value, "token": group.token + offset}
 
 
-async def _build_write_outcome(answer: Awaitable[WrittenFields | FailedFields], request: Json) -> DaemonMessage:
+async def _build_write_outcome(
+    answer: Awaitable[WriteSucceededFields | RequestFailedFields], request: Json
+) -> MessageFromDaemon:
     found = await answer
     if "kind" in found:
         return {"failed": {**found, "id": request}}
     return {"written": {**found, "id": request}}
 
 
-async def _build_value_message(answer: Awaitable[ValueFields], request: Json) -> DaemonMessage:
+async def _build_value_message(answer: Awaitable[ValueReplyFields], request: Json) -> MessageFromDaemon:
     return {"value": {**await answer, "id": request}}
 
 

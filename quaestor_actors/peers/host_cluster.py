@@ -12,32 +12,37 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.etcd.members import EtcdAdminClient
-from quaestor_actors.adapters.keeper.admission import Admitter, explain_refusal
+from quaestor_actors.adapters.keeper.admission import EtcdMemberAdmitter, explain_refused_admission
 from quaestor_actors.adapters.keeper.maintenance import defragment
 from quaestor_actors.adapters.keeper.member_repair import MembershipMaintainer
-from quaestor_actors.core.etcd.founding import EtcdHost, HostReport, has_data, to_document
-from quaestor_actors.core.etcd.membership import CannotJoinError, find_better_leader
+from quaestor_actors.core.etcd.founding import EtcdHost, HostReport, has_etcd_data, serialize_host_report
+from quaestor_actors.core.etcd.membership import CannotJoinError, find_better_etcd_leader
 from quaestor_actors.core.location import join_address, split_address
 from quaestor_actors.core.peers.hosts import build_etcd_host, derive_etcd_port, describe_unreachable_etcds
 from quaestor_actors.core.peers.join_request import Address, EtcdHostAddresses
 from quaestor_actors.core.store import StoreError
 from quaestor_actors.peers.background import run_in_daemon_thread
-from quaestor_actors.peers.etcd_process import EtcdPlan, find_running_etcd
+from quaestor_actors.peers.etcd_process import EtcdLaunchPlan, find_running_etcd
 from quaestor_actors.peers.group_session import GroupSession
-from quaestor_actors.peers.host_etcd import HostEtcdPlan
-from quaestor_actors.peers.linked_hosts import LinkedHosts, build_local_etcd, locate_etcd_files
-from quaestor_actors.peers.links import Link
-from quaestor_actors.peers.own_etcd import UPKEEP_RULES, OwnEtcd
-from quaestor_actors.peers.stores import build_shared_etcd_spec
+from quaestor_actors.peers.host_etcd import MultiHostEtcdPlan
+from quaestor_actors.peers.linked_hosts import LinkedEtcdHosts, build_local_etcd, locate_etcd_files
+from quaestor_actors.peers.links import PeersDaemonLink
+from quaestor_actors.peers.own_etcd import ETCD_MAINTENANCE_RULES, DaemonManagedEtcd
+from quaestor_actors.peers.stores import build_multi_host_etcd_spec
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import EmptyFields
-    from quaestor_actors.peers.link_protocol import AdmitAnswer, AdmitQuestion, DefragmentAnswer, DefragmentQuestion
+    from quaestor_actors.peers.link_protocol import (
+        DefragmentRequest,
+        DefragmentResponse,
+        EtcdAdmissionRequest,
+        EtcdAdmissionResponse,
+    )
 
 RESPONSE_TIMEOUT_S = 0.5
 CONNECT_TIMEOUT_S = 1.0
-STARTING_REASON = "etcd starts on this host"
-START_GRACE_S = 8.0
+ETCD_STARTING_REASON = "etcd starts on this host"
+ETCD_START_GRACE_S = 8.0
 """The seconds that etcd may take to start before its silence is blamed on something else."""
 
 
@@ -62,12 +67,14 @@ class MultiHostEtcd:
         self._name = f"etcd-{own_address[1]}"
         self._host = build_etcd_host(join_address(*own_address))
         self._files = locate_etcd_files(self._name)
-        etcd = EtcdPlan(self._name, "quaestor_actors.peers.host_etcd", str(self._files.etcd), is_adopted=True)
-        self.etcd = OwnEtcd(find_running_etcd(self._name), etcd, build_shared_etcd_spec(own_address))
+        etcd = EtcdLaunchPlan(
+            self._name, "quaestor_actors.peers.host_etcd", str(self._files.etcd), outlives_daemon=True
+        )
+        self.etcd = DaemonManagedEtcd(find_running_etcd(self._name), etcd, build_multi_host_etcd_spec(own_address))
         self.etcd.watch_adopted_process()
         self._log = logging.getLogger("etcd")
         self._store = EtcdAdminClient(
-            build_shared_etcd_spec(own_address), environ={}, log=self._log, response_timeout_s=RESPONSE_TIMEOUT_S
+            build_multi_host_etcd_spec(own_address), environ={}, log=self._log, response_timeout_s=RESPONSE_TIMEOUT_S
         )
         self._admission_lock = asyncio.Lock()
 
@@ -79,20 +86,20 @@ class MultiHostEtcd:
             self._started_at = now
             return found
         return (
-            STARTING_REASON
-            if now < self._started_at + START_GRACE_S
+            ETCD_STARTING_REASON
+            if now < self._started_at + ETCD_START_GRACE_S
             else self._connectivity_error or self._majority_error
         )
 
-    def start(self, hosts: EtcdHostAddresses, link: Link) -> str:
+    def start(self, hosts: EtcdHostAddresses, link: PeersDaemonLink) -> str:
         """Start this host's etcd unless it runs, and return an error message if none is installed.
 
         The message includes the remedy.
         """
-        self.hosts = hosts.names
-        kept, others = build_local_etcd(self._name, self._host.address, self.hosts), LinkedHosts(link, self._host)
-        if (members := self.etcd.maintenance.members) is None:
-            self.etcd.maintenance.members = MembershipMaintainer(
+        self.hosts = hosts.address_strings
+        kept, others = build_local_etcd(self._name, self._host.address, self.hosts), LinkedEtcdHosts(link, self._host)
+        if (members := self.etcd.maintenance.membership_maintainer) is None:
+            self.etcd.maintenance.membership_maintainer = MembershipMaintainer(
                 kept,
                 self.etcd.store,
                 others,
@@ -101,7 +108,7 @@ class MultiHostEtcd:
             )
         else:
             members.update_hosts(kept, others)
-        plan = HostEtcdPlan(
+        plan = MultiHostEtcdPlan(
             self._name, *self.own_address, hosts=tuple(sorted(self.hosts)), cookie_file=link.settings.cookie_file
         )
         self.etcd.plan = self.etcd.plan._replace(arguments=(json.dumps(plan._asdict()),))
@@ -116,31 +123,33 @@ class MultiHostEtcd:
             members = frozenset(each.member_id for each in await self._store.list_members())
         except StoreError:
             members = None
-        invited = frozenset(self._files.invitations.values())
-        return to_document(
-            HostReport(disk=self._files.read_state(), hosts=self.hosts, members=members, invited_tickets=invited)
+        invited = frozenset(self._files.admitted_tickets.values())
+        return serialize_host_report(
+            HostReport(disk=self._files.read_state(), hosts=self.hosts, members=members, admitted_tickets=invited)
         )
 
-    async def handle_admit(self, question: AdmitQuestion) -> AdmitAnswer:
+    async def handle_admit(self, question: EtcdAdmissionRequest) -> EtcdAdmissionResponse:
         """Admit a host that has no data as a member of etcd."""
-        if (members := self.etcd.maintenance.members) is None:
+        if (members := self.etcd.maintenance.membership_maintainer) is None:
             return {"reason": f"{self._host.address} has not started its etcd yet"}
-        admitter = Admitter(self._host, self._store, members.local_etcd, members.other_hosts)
+        admitter = EtcdMemberAdmitter(self._host, self._store, members.local_etcd, members.other_hosts)
         urls = [each.url for each in members.local_etcd.hosts]
         async with self._admission_lock:
             try:
                 found = await admitter.admit(EtcdHost(question["name"], question["url"]), question["ticket"], urls)
             except (CannotJoinError, StoreError) as error:
-                return {"reason": explain_refusal(self._host, error)}
+                return {"reason": explain_refused_admission(self._host, error)}
         return {"cluster": found.initial_cluster, "member": found.member_id}
 
-    async def handle_defragment(self, question: DefragmentQuestion) -> DefragmentAnswer:
+    async def handle_defragment(self, question: DefragmentRequest) -> DefragmentResponse:
         """Defragment this host's etcd database if needed, at the request of etcd's leader.
 
         The leader asks one host after the other.
         """
         try:
-            return {"has_room": await defragment(self.etcd.store, UPKEEP_RULES, is_quiet=question["is_quiet"])}
+            return {
+                "has_room": await defragment(self.etcd.store, ETCD_MAINTENANCE_RULES, is_quiet=question["is_quiet"])
+            }
         except StoreError as error:
             self._log.info("cannot defragment etcd: %s", error)
             return {}
@@ -154,33 +163,33 @@ class MultiHostEtcd:
         self.etcd.maintain_log_and_data()
         if sessions:
             self._started_at, self._connectivity_error = -inf, ""
-            await self._spread_leaders(sessions)
+            await self._move_etcd_leader_away(sessions)
         elif (
-            members := self.etcd.maintenance.members
-        ) is not None and time.monotonic() > self._started_at + START_GRACE_S:
-            running = [each for each, report in members.reports.items() if has_data(report)]
+            members := self.etcd.maintenance.membership_maintainer
+        ) is not None and time.monotonic() > self._started_at + ETCD_START_GRACE_S:
+            running = [each for each, report in members.other_host_reports.items() if has_etcd_data(report)]
             reached = await asyncio.gather(
-                *(run_in_daemon_thread(_reaches_etcd, split_address(each)) for each in running)
+                *(run_in_daemon_thread(_can_reach_etcd, split_address(each)) for each in running)
             )
             self._connectivity_error = describe_unreachable_etcds(
                 each for each, is_ok in zip(running, reached, strict=True) if not is_ok
             )
 
-    async def _spread_leaders(self, sessions: Iterable[GroupSession]) -> None:
+    async def _move_etcd_leader_away(self, sessions: Iterable[GroupSession]) -> None:
         """If the leader of a group is on this host, move etcd's leadership to another host."""
         groups = [group for session in sessions for group in session.state.groups.values()]
         leaders = [
-            (build_etcd_host(member.peer.link_address).url, group.leader is not None and group.leader.value == name)
+            (build_etcd_host(member.peer.daemon_address).url, group.leader is not None and group.leader.value == name)
             for group in groups
             for name, member in group.members.items()
-            if member.peer.link_address
+            if member.peer.daemon_address
         ]
         if (self._host.url, True) not in leaders:
             return
         try:
             if not (await self._store.read_status()).is_leader:
                 return
-            if better := find_better_leader(await self._store.list_members(), self._host.url, leaders):
+            if better := find_better_etcd_leader(await self._store.list_members(), self._host.url, leaders):
                 await self._store.move_leader(better)
         except StoreError as error:
             self._log.info("the leader of etcd stays where it is: %s", error)
@@ -191,7 +200,7 @@ class MultiHostEtcd:
         await self.etcd.stop()
 
 
-def _reaches_etcd(address: Address) -> bool:
+def _can_reach_etcd(address: Address) -> bool:
     host, port = address
     try:
         socket.create_connection((host, derive_etcd_port(port)), timeout=CONNECT_TIMEOUT_S).close()

@@ -18,7 +18,7 @@ from typing import NamedTuple
 from quaestor_actors.adapters.connections.cookie_identity import CookieIdentity, list_own_addresses, make_identity
 from quaestor_actors.adapters.etcd.program import choose_etcd
 from quaestor_actors.adapters.keeper.hosts import LocalEtcd
-from quaestor_actors.adapters.keeper.start import EtcdStartPlan, prepare_start
+from quaestor_actors.adapters.keeper.start import EtcdStartPlan, prepare_etcd_start
 from quaestor_actors.adapters.machine.parent_process import wait_for_adoption
 from quaestor_actors.adapters.records.cookie_file import read_cookie
 from quaestor_actors.core.etcd.known_bugs import Version
@@ -26,13 +26,13 @@ from quaestor_actors.core.location import join_address
 from quaestor_actors.core.peers.hosts import derive_etcd_port
 from quaestor_actors.errors import OperationError
 from quaestor_actors.peers.etcd_process import exec_etcd, prepare_etcd_process
-from quaestor_actors.peers.linked_hosts import LinkedHosts, build_local_etcd, locate_etcd_files
-from quaestor_actors.peers.links import Link, LinkSettings
+from quaestor_actors.peers.linked_hosts import LinkedEtcdHosts, build_local_etcd, locate_etcd_files
+from quaestor_actors.peers.links import LinkSettings, PeersDaemonLink
 from quaestor_actors.util.atomic_file import write_atomically
 from quaestor_actors.util.ports import resolve_addresses
 
 
-class HostEtcdPlan(NamedTuple):
+class MultiHostEtcdPlan(NamedTuple):
     """The settings for starting this host's member of an etcd that several hosts keep together."""
 
     name: str
@@ -50,7 +50,7 @@ class HostEtcdPlan(NamedTuple):
         return join_address(self.host, self.port)
 
 
-def main(parent: int, program: str, plan: HostEtcdPlan) -> None:
+def main(parent: int, program: str, plan: MultiHostEtcdPlan) -> None:
     """Find the other hosts of the etcd, and replace this process with etcd."""
     wait_for_adoption(parent)
     prepare_etcd_process(parent, plan.name)
@@ -77,19 +77,19 @@ def _choose_program(local_etcd: LocalEtcd, cluster_version: Version) -> str:
 
 
 async def _prepare_start_over_link(
-    local_etcd: LocalEtcd, plan: HostEtcdPlan, identity: CookieIdentity
+    local_etcd: LocalEtcd, plan: MultiHostEtcdPlan, identity: CookieIdentity
 ) -> EtcdStartPlan:
-    link = Link(LinkSettings(plan.host, 0, plan.cookie_file), {})
+    link = PeersDaemonLink(LinkSettings(plan.host, 0, plan.cookie_file), {})
     link.set_client_identity(identity)
     try:
-        return await prepare_start(
-            local_etcd, LinkedHosts(link, local_etcd.this_host), check_version=partial(_choose_program, local_etcd)
+        return await prepare_etcd_start(
+            local_etcd, LinkedEtcdHosts(link, local_etcd.this_host), check_version=partial(_choose_program, local_etcd)
         )
     finally:
         await link.close()
 
 
-def _build_etcd_arguments(plan: HostEtcdPlan, local_etcd: LocalEtcd) -> tuple[str, ...]:
+def _build_etcd_arguments(plan: MultiHostEtcdPlan, local_etcd: LocalEtcd) -> tuple[str, ...]:
     socket_name = f"unix://localhost:{plan.port}"
     # etcd listens at names only if they are `localhost`.
     listening = plan.host if plan.host == "localhost" else _resolve_host(plan.host)
@@ -111,7 +111,7 @@ def _resolve_host(host: str) -> str:
 
 
 if __name__ == "__main__":
-    host_plan = HostEtcdPlan(**json.loads(sys.argv[3]))
+    host_plan = MultiHostEtcdPlan(**json.loads(sys.argv[3]))
     try:
         main(int(sys.argv[1]), sys.argv[2], host_plan)
     except OperationError as error:

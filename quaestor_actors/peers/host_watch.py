@@ -12,16 +12,16 @@ from quaestor_actors.core.etcd.majority import describe_missing_majority
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.peers.host_watch import WatchedHost, record_host_check
 from quaestor_actors.peers.group_session import GroupSession
-from quaestor_actors.peers.links import Link
+from quaestor_actors.peers.links import PeersDaemonLink
 from quaestor_actors.peers.records import GroupEventLog
-from quaestor_actors.peers.stores import ChosenStore
-from quaestor_actors.peers.streams import UnreachableError
+from quaestor_actors.peers.stores import ChosenEtcd
+from quaestor_actors.peers.streams import HostUnreachableError
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.snapshot import EtcdHostSnapshot
 
 POLL_INTERVAL_S = 3.0
-RESPONSE_TIMEOUT_S = 1.5
+HOST_RESPONSE_TIMEOUT_S = 1.5
 
 
 class EtcdHostMonitor:
@@ -36,9 +36,9 @@ class EtcdHostMonitor:
             loop: runs tasks.
         """
         self._sessions = sessions
-        self._records = records
+        self._event_log = records
         self._loop = loop
-        self._hosts: dict[str, WatchedHost] = {}
+        self._host_states_by_address: dict[str, WatchedHost] = {}
         self._next_poll_at = 0.0
 
     def poll_hosts(self) -> None:
@@ -52,23 +52,25 @@ class EtcdHostMonitor:
             if session.link is not None
             for address in session.store.other_host_addresses
         }
-        self._hosts = {address: self._hosts.get(address, WatchedHost()) for address in links}
+        self._host_states_by_address = {
+            address: self._host_states_by_address.get(address, WatchedHost()) for address in links
+        }
         for address, link in links.items():
             self._loop.spawn(self._poll_host(address, link))
 
-    async def _poll_host(self, address: str, link: Link) -> None:
+    async def _poll_host(self, address: str, link: PeersDaemonLink) -> None:
         try:
-            answer = await link.ask(address, "Hello", {}, timeout_s=RESPONSE_TIMEOUT_S)
+            answer = await link.ask(address, "Hello", {}, timeout_s=HOST_RESPONSE_TIMEOUT_S)
             state = EtcdHostState.WAITS if answer["members"] is None else EtcdHostState.SERVES
-        except UnreachableError:
+        except HostUnreachableError:
             state = EtcdHostState.LOST
-        if (before := self._hosts.get(address)) is None:
+        if (before := self._host_states_by_address.get(address)) is None:
             return
-        after = self._hosts[address] = record_host_check(before, state, time.time())
+        after = self._host_states_by_address[address] = record_host_check(before, state, time.time())
         if before.state is not None and (before.state is EtcdHostState.LOST) != (after.state is EtcdHostState.LOST):
-            self._records.append([_build_host_event(address, is_lost=after.state is EtcdHostState.LOST)])
+            self._event_log.append([_build_host_event(address, is_lost=after.state is EtcdHostState.LOST)])
 
-    def describe_hosts(self, store: ChosenStore, *, is_serving: bool) -> list[EtcdHostSnapshot]:
+    def describe_hosts(self, store: ChosenEtcd, *, is_serving: bool) -> list[EtcdHostSnapshot]:
         """Return the address and state of each host of a multi-host etcd, with this host first.
 
         The list is empty for any other kind of etcd.
@@ -82,7 +84,7 @@ class EtcdHostMonitor:
             hosts.append({"address": address, "is_here": False, "state": other.state, "since": other.since})
         return hosts
 
-    def explain_missing_majority(self, store: ChosenStore) -> str:
+    def explain_missing_majority(self, store: ChosenEtcd) -> str:
         """Return a message that says why the hosts of a multi-host etcd have no majority.
 
         The message is empty if they may have a majority, or if the etcd is of another kind.
@@ -91,7 +93,7 @@ class EtcdHostMonitor:
         return describe_missing_majority(len(store.other_host_addresses) + 1, lost)
 
     def _get_host_state(self, address: str) -> WatchedHost:
-        return self._hosts.get(address, WatchedHost())
+        return self._host_states_by_address.get(address, WatchedHost())
 
 
 def _build_host_event(address: str, *, is_lost: bool) -> Event:

@@ -19,18 +19,18 @@ from pathlib import Path
 
 from quaestor_actors.adapters.etcd.program import choose_etcd
 from quaestor_actors.adapters.machine.parent_process import adopt_orphans
-from quaestor_actors.core.etcd.choice import NoEtcdError
-from quaestor_actors.peers.daemon_directory import DaemonDirectory, has_socket
+from quaestor_actors.core.etcd.choice import NoSuitableEtcdError
+from quaestor_actors.peers.daemon_directory import DaemonDirectory, has_control_socket
 from quaestor_actors.peers.etcd_process import STANDALONE_ETCD_NAME, fork_etcd
 from quaestor_actors.util.backoff import grow_delay
 
 FIRST_RESTART_DELAY_S = 0.02
 """The initial delay in seconds before the peers daemon is restarted.
 
-It doubles, up to the maximum, after runs shorter than `STABLE_RUN_S`.
+It doubles, up to the maximum, after runs shorter than `MIN_STABLE_UPTIME_S`.
 """
 MAX_RESTART_DELAY_S = 2.0
-STABLE_RUN_S = 2.0
+MIN_STABLE_UPTIME_S = 2.0
 
 
 def start_etcd() -> int | None:
@@ -40,7 +40,7 @@ def start_etcd() -> int | None:
     """
     try:
         program = choose_etcd(Path(STANDALONE_ETCD_NAME), search_path=os.environ.get("PATH", os.defpath))
-    except (NoEtcdError, OSError):
+    except (NoSuitableEtcdError, OSError):
         return None
     return fork_etcd(program.path)
 
@@ -82,12 +82,12 @@ def supervise_daemon(
         log.error("the peers daemon has exited with code %d, and starts again", code)
         delay_s = (
             FIRST_RESTART_DELAY_S
-            if time.monotonic() > began_at + STABLE_RUN_S
+            if time.monotonic() > began_at + MIN_STABLE_UPTIME_S
             else grow_delay(delay_s, max_s=MAX_RESTART_DELAY_S)
         )
         time.sleep(delay_s)
         if etcd is None and Path(STANDALONE_ETCD_NAME).exists():
             etcd = start_etcd()
-        if not has_socket():
+        if not has_control_socket():
             control_socket.close()
             control_socket = directory.listen()

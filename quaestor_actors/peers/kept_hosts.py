@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from quaestor_actors.core.peers.join_request import UnusableMessageError, parse_join_request
-from quaestor_actors.peers.stores import ChosenStore, choose_store
+from quaestor_actors.peers.stores import ChosenEtcd, choose_store
 from quaestor_actors.util.atomic_file import write_atomically
 
 if TYPE_CHECKING:
@@ -33,22 +33,22 @@ class KeptEtcdsFile:
             saved_joins: list[JsonObject] = json.loads(Path(KEPT_ETCDS_FILE_NAME).read_text(encoding="utf-8"))
         except (FileNotFoundError, ValueError):
             saved_joins = []
-        self._saved_joins: Sequence[Mapping[str, object]] = saved_joins
-        self.previous_stores = tuple(self._parse_stores(saved_joins))
+        self._saved_join_requests: Sequence[Mapping[str, object]] = saved_joins
+        self.previous_daemon_stores = tuple(self._parse_stores(saved_joins))
         """The etcds that the previous peers daemon ran for members on other hosts."""
 
-    def save_stores(self, stores: Iterable[ChosenStore]) -> None:
+    def save_stores(self, stores: Iterable[ChosenEtcd]) -> None:
         """Write the current etcds to the file, if they have changed."""
         wanted = list(map(_build_join_fields, stores))
-        if wanted == self._saved_joins:
+        if wanted == self._saved_join_requests:
             return
-        self._saved_joins = wanted
+        self._saved_join_requests = wanted
         try:
             write_atomically(Path(KEPT_ETCDS_FILE_NAME), json.dumps(wanted))
         except OSError as error:
             self._log.error("cannot write %s: %s", KEPT_ETCDS_FILE_NAME, error.strerror)
 
-    def _parse_stores(self, saved_joins: Iterable[JsonObject]) -> Iterable[ChosenStore]:
+    def _parse_stores(self, saved_joins: Iterable[JsonObject]) -> Iterable[ChosenEtcd]:
         for each in saved_joins:
             try:
                 yield choose_store(parse_join_request(each))
@@ -56,7 +56,7 @@ class KeptEtcdsFile:
                 self._log.error("%s cannot be used: %s", KEPT_ETCDS_FILE_NAME, error)
 
 
-def _build_join_fields(store: ChosenStore) -> JoinFields:
+def _build_join_fields(store: ChosenEtcd) -> JoinFields:
     """Return the fields of a `join` request that would select the given etcd."""
     hosts: JoinHostsFields = {"addresses": sorted({store.address, *store.other_host_addresses}), "this": store.address}
     return {

@@ -6,11 +6,11 @@ Only type checkers need this module: import it under `TYPE_CHECKING`.
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Literal, TypeAlias, TypedDict
 
-from quaestor_actors.cluster.protocol import EmptyFields, MemberAnswer, TellFields
+from quaestor_actors.cluster.protocol import EmptyFields, MemberAnswer, OneWayMessageFields
 from quaestor_actors.util.json_types import JsonObject
 
 
-class PeerEnvelope(TellFields):
+class PeerEnvelope(OneWayMessageFields):
     """A message between two group members, with the fields that the peers daemons need to route it."""
 
     key: str | None
@@ -22,7 +22,7 @@ class PeerEnvelope(TellFields):
     sender: str
 
 
-class DeliverQuestion(PeerEnvelope):
+class DeliverRequest(PeerEnvelope):
     """A request to deliver a message to one specific group member."""
 
     receiver: str
@@ -30,7 +30,7 @@ class DeliverQuestion(PeerEnvelope):
     """The boot id, the pid and the start time of the receiver's process."""
 
 
-class AdmitQuestion(TypedDict):
+class EtcdAdmissionRequest(TypedDict):
     """The request of a host without data to become a member of etcd."""
 
     url: str
@@ -38,7 +38,7 @@ class AdmitQuestion(TypedDict):
     ticket: str
 
 
-class AdmitAnswer(TypedDict, total=False):
+class EtcdAdmissionResponse(TypedDict, total=False):
     """The response to a host's request to become a member of etcd.
 
     It has the new membership as `cluster` and `member`, or else the `reason` for the refusal.
@@ -49,20 +49,20 @@ class AdmitAnswer(TypedDict, total=False):
     reason: str
 
 
-class DefragmentQuestion(TypedDict):
+class DefragmentRequest(TypedDict):
     """The request to another host to defragment its etcd database if needed."""
 
     is_quiet: bool
 
 
-class DefragmentAnswer(TypedDict, total=False):
+class DefragmentResponse(TypedDict, total=False):
     """The result of defragmenting another host's etcd database. It is empty after a failure."""
 
     has_room: bool
 
 
-DeliverHandler: TypeAlias = Callable[[DeliverQuestion], Awaitable[MemberAnswer]]
-QuestionName: TypeAlias = Literal["Deliver", "Hello", "Admit", "Defragment"]
+DeliverHandler: TypeAlias = Callable[[DeliverRequest], Awaitable[MemberAnswer]]
+LinkRequestName: TypeAlias = Literal["Deliver", "Hello", "Admit", "Defragment"]
 
 
 class LinkHandlers(TypedDict, total=False):
@@ -73,8 +73,8 @@ class LinkHandlers(TypedDict, total=False):
 
     Deliver: DeliverHandler
     Hello: Callable[[EmptyFields], Awaitable[Mapping[str, object]]]
-    Admit: Callable[[AdmitQuestion], Awaitable[AdmitAnswer]]
-    Defragment: Callable[[DefragmentQuestion], Awaitable[DefragmentAnswer]]
+    Admit: Callable[[EtcdAdmissionRequest], Awaitable[EtcdAdmissionResponse]]
+    Defragment: Callable[[DefragmentRequest], Awaitable[DefragmentResponse]]
 
 
 class GreetingFrame(TypedDict):
@@ -83,16 +83,16 @@ class GreetingFrame(TypedDict):
     clock: float
 
 
-class QuestionFrame(TypedDict):
+class RequestFrame(TypedDict):
     """A numbered request on the stream between the peers daemons of two hosts."""
 
     number: int
-    name: QuestionName
+    name: LinkRequestName
     message: Mapping[str, object]
     until: float
 
 
-class AnswerFrame(TypedDict):
+class ResponseFrame(TypedDict):
     """A response on the stream between two hosts, with the number of its request."""
 
     number: int

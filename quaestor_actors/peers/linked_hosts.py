@@ -8,18 +8,18 @@ from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.keeper.data import EtcdFiles
 from quaestor_actors.adapters.keeper.hosts import LocalEtcd, NewMembership
-from quaestor_actors.adapters.keeper.peer_port import PeerTls
-from quaestor_actors.core.etcd.founding import EtcdHost, HostReport, NoReport, from_document
-from quaestor_actors.core.etcd.membership import CannotJoinError, ListedMember
+from quaestor_actors.adapters.keeper.peer_port import EtcdPeerTlsFiles
+from quaestor_actors.core.etcd.founding import EtcdHost, HostReport, MissingReportReason, parse_host_report
+from quaestor_actors.core.etcd.membership import CannotJoinError, ListedEtcdMember
 from quaestor_actors.core.peers.hosts import build_etcd_host
-from quaestor_actors.peers.links import Link
-from quaestor_actors.peers.streams import ForeignCookieError, UnreachableError
+from quaestor_actors.peers.links import PeersDaemonLink
+from quaestor_actors.peers.streams import ForeignCookieError, HostUnreachableError
 
 if TYPE_CHECKING:
-    from quaestor_actors.peers.link_protocol import AdmitQuestion
+    from quaestor_actors.peers.link_protocol import EtcdAdmissionRequest
 
-RESPONSE_TIMEOUT_S = 1.0
-ADMISSION_TIMEOUT_S = 12.0
+HOST_RESPONSE_TIMEOUT_S = 1.0
+ETCD_ADMISSION_TIMEOUT_S = 12.0
 """The seconds to wait for another host to add this one as an etcd member.
 
 etcd may need some seconds before it changes its members.
@@ -41,25 +41,25 @@ def build_local_etcd(name: str, address: str, addresses: Iterable[str]) -> Local
         this_host=build_etcd_host(address),
         hosts=tuple(map(build_etcd_host, sorted(addresses))),
         files=locate_etcd_files(name),
-        tls=PeerTls(*(f"{name}/{each}.pem" for each in PeerTls._fields)),
+        tls=EtcdPeerTlsFiles(*(f"{name}/{each}.pem" for each in EtcdPeerTlsFiles._fields)),
     )
 
 
-class LinkedHosts:
-    """Reaches the other hosts of an etcd through their peers daemons. Implements `OtherHosts`."""
+class LinkedEtcdHosts:
+    """Reaches the other hosts of an etcd through their peers daemons. Implements `OtherHostsClient`."""
 
-    def __init__(self, link: Link, this: EtcdHost) -> None:
+    def __init__(self, link: PeersDaemonLink, this: EtcdHost) -> None:
         """Store the link to the other daemons, and this host."""
-        self._link, self._this = link, this
+        self._link, self._this_host = link, this
 
-    async def fetch_report(self, host: EtcdHost) -> HostReport | NoReport:
+    async def fetch_report(self, host: EtcdHost) -> HostReport | MissingReportReason:
         """Return the state of a host's etcd, or the reason why the host does not answer."""
         try:
-            return from_document(await self._link.ask(host.address, "Hello", {}, timeout_s=RESPONSE_TIMEOUT_S))
+            return parse_host_report(await self._link.ask(host.address, "Hello", {}, timeout_s=HOST_RESPONSE_TIMEOUT_S))
         except ForeignCookieError:
-            return NoReport.FOREIGN
-        except UnreachableError:
-            return NoReport.LOST
+            return MissingReportReason.FOREIGN
+        except HostUnreachableError:
+            return MissingReportReason.LOST
 
     async def admit(self, host: EtcdHost, ticket: str) -> NewMembership | None:
         """Ask a host to add this host as a member; return None if it does not answer.
@@ -67,10 +67,10 @@ class LinkedHosts:
         Raises:
             CannotJoinError: it refuses.
         """
-        question: AdmitQuestion = {"url": self._this.url, "name": self._this.address, "ticket": ticket}
+        question: EtcdAdmissionRequest = {"url": self._this_host.url, "name": self._this_host.address, "ticket": ticket}
         try:
-            answer = await self._link.ask(host.address, "Admit", question, timeout_s=ADMISSION_TIMEOUT_S)
-        except UnreachableError:
+            answer = await self._link.ask(host.address, "Admit", question, timeout_s=ETCD_ADMISSION_TIMEOUT_S)
+        except HostUnreachableError:
             return None
         if "cluster" not in answer:
             raise CannotJoinError(answer["reason"])
@@ -85,11 +85,11 @@ class LinkedHosts:
             answer = await self._link.ask(
                 host.address, "Defragment", {"is_quiet": is_quiet}, timeout_s=DEFRAGMENT_TIMEOUT_S
             )
-        except UnreachableError:
+        except HostUnreachableError:
             return None
         return answer.get("has_room")
 
-    async def announce_hosts(self, own: ListedMember, members: Sequence[ListedMember]) -> Collection[str]:  # noqa: ARG002 - as in `OtherHosts`
+    async def publish_host_list(self, own: ListedEtcdMember, members: Sequence[ListedEtcdMember]) -> Collection[str]:  # noqa: ARG002 - as in `OtherHostsClient`
         """Announce nothing, and return an empty collection.
 
         Each host's report already has the hosts that its daemon names now.

@@ -15,37 +15,41 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple, cast, overload
 
 import grpc
 
-from quaestor_actors.adapters.connections.cookie_identity import HOST_NAME, CookieIdentity, make_identity_in_subprocess
+from quaestor_actors.adapters.connections.cookie_identity import (
+    CERTIFICATE_HOST_NAME,
+    CookieIdentity,
+    make_identity_in_subprocess,
+)
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
 from quaestor_actors.adapters.records.cookie_file import read_cookie
-from quaestor_actors.adapters.records.store_file import IDENTITY_NAME
+from quaestor_actors.adapters.records.store_file import IDENTITY_FILE_NAME
 from quaestor_actors.core.location import join_address
 from quaestor_actors.errors import OperationError
 from quaestor_actors.peers.background import run_in_daemon_thread
-from quaestor_actors.peers.streams import ForeignCookieError, HostStream, StreamMessageWriter, UnreachableError
-from quaestor_actors.util.secret_file import COOKIE_RULES, describe_failure, load_secret
+from quaestor_actors.peers.streams import ForeignCookieError, HostStream, HostUnreachableError, StreamMessageWriter
+from quaestor_actors.util.secret_file import COOKIE_FILE_RULES, describe_read_error, load_secret
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import EmptyFields, MemberAnswer
     from quaestor_actors.peers.link_protocol import (
-        AdmitAnswer,
-        AdmitQuestion,
-        DefragmentAnswer,
-        DefragmentQuestion,
-        DeliverQuestion,
+        DefragmentRequest,
+        DefragmentResponse,
+        DeliverRequest,
+        EtcdAdmissionRequest,
+        EtcdAdmissionResponse,
         LinkHandlers,
-        QuestionFrame,
-        QuestionName,
+        LinkRequestName,
+        RequestFrame,
     )
     from quaestor_actors.util.json_types import JsonObject
 
-SERVICE = "quaestor.Peers"
-METHOD = "Talk"
-ANSWER_GRACE_S = 0.5
+GRPC_SERVICE_NAME = "quaestor.Peers"
+GRPC_METHOD_NAME = "Talk"
+RESPONSE_GRACE_PERIOD_S = 0.5
 """The extra seconds to wait after a request's timeout, so that the other host can report why it failed."""
 MAX_STREAM_MESSAGE_BYTES = 8_000_000
 """The maximum size of one message on a stream."""
-_SHARED_OPTIONS = (
+_COMMON_GRPC_OPTIONS = (
     ("grpc.max_receive_message_length", MAX_STREAM_MESSAGE_BYTES),
     ("grpc.max_send_message_length", MAX_STREAM_MESSAGE_BYTES),
     # A host that was lost closes no connection.
@@ -54,17 +58,17 @@ _SHARED_OPTIONS = (
     # An answer may take hours.
     ("grpc.http2.max_pings_without_data", 0),
 )
-_SERVER_OPTIONS = (
-    *_SHARED_OPTIONS,
+_GRPC_SERVER_OPTIONS = (
+    *_COMMON_GRPC_OPTIONS,
     # Two daemons must not share a port.
     ("grpc.so_reuseport", 0),
     # The clients below ping more often than gRPC's servers allow by default.
     ("grpc.http2.min_ping_interval_without_data_ms", 1000),
     ("grpc.http2.max_ping_strikes", 0),
 )
-CLIENT_OPTIONS = (
-    *_SHARED_OPTIONS,
-    ("grpc.ssl_target_name_override", HOST_NAME),
+GRPC_CLIENT_OPTIONS = (
+    *_COMMON_GRPC_OPTIONS,
+    ("grpc.ssl_target_name_override", CERTIFICATE_HOST_NAME),
     ("grpc.enable_http_proxy", 0),
     ("grpc.enable_retries", 0),
     ("grpc.initial_reconnect_backoff_ms", 50),
@@ -83,7 +87,7 @@ class LinkSettings(NamedTuple):
     """The path of the cookie file, or of the TLS identity that a launcher gave this user instead."""
 
 
-class Link:
+class PeersDaemonLink:
     """The gRPC server at which other hosts reach this one, and the client streams to those hosts."""
 
     def __init__(self, settings: LinkSettings, handlers: LinkHandlers) -> None:
@@ -113,7 +117,7 @@ class Link:
         async with self._open_lock:
             cookie = await run_in_daemon_thread(self._read_secret)
             if cookie != self._cookie:
-                identity = await run_in_daemon_thread(self._make_identity, cookie)
+                identity = await run_in_daemon_thread(self._make_tls_identity, cookie)
                 # Members that have joined before have named the previous address.
                 listen_address = self.address or join_address(self.settings.host, self.settings.port)
                 await self.close()
@@ -124,15 +128,15 @@ class Link:
 
     def _read_secret(self) -> bytes:
         path = Path(self.settings.cookie_file)
-        if path.name != IDENTITY_NAME:
+        if path.name != IDENTITY_FILE_NAME:
             return read_cookie(path, remedy="copy that of the other hosts")
         try:
-            return load_secret(path, COOKIE_RULES)
+            return load_secret(path, COOKIE_FILE_RULES)
         except OSError as error:
-            raise OperationError(describe_failure(path, error)) from error
+            raise OperationError(describe_read_error(path, error)) from error
 
-    def _make_identity(self, secret: bytes) -> CookieIdentity:
-        if Path(self.settings.cookie_file).name == IDENTITY_NAME:
+    def _make_tls_identity(self, secret: bytes) -> CookieIdentity:
+        if Path(self.settings.cookie_file).name == IDENTITY_FILE_NAME:
             return CookieIdentity(**json.loads(secret))
         return make_identity_in_subprocess(self.settings.cookie_file, [self.settings.host])
 
@@ -146,9 +150,9 @@ class Link:
         )
 
     async def _listen(self, identity: CookieIdentity, listen_address: str) -> str:
-        server = grpc.aio.server(options=_SERVER_OPTIONS)
-        methods: Any = {METHOD: grpc.stream_stream_rpc_method_handler(self._serve_stream)}
-        server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(SERVICE, methods),))
+        server = grpc.aio.server(options=_GRPC_SERVER_OPTIONS)
+        methods: Any = {GRPC_METHOD_NAME: grpc.stream_stream_rpc_method_handler(self._serve_stream)}
+        server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(GRPC_SERVICE_NAME, methods),))
         pair = (identity.key.encode(), identity.certificate.encode())
         credentials = grpc.ssl_server_credentials([pair], identity.authority.encode(), require_client_auth=True)
         try:
@@ -166,7 +170,7 @@ class Link:
 
     @overload
     async def ask(
-        self, address: str, name: Literal["Deliver"], message: DeliverQuestion, *, timeout_s: float
+        self, address: str, name: Literal["Deliver"], message: DeliverRequest, *, timeout_s: float
     ) -> MemberAnswer: ...
     @overload
     async def ask(
@@ -174,32 +178,34 @@ class Link:
     ) -> JsonObject: ...
     @overload
     async def ask(
-        self, address: str, name: Literal["Admit"], message: AdmitQuestion, *, timeout_s: float
-    ) -> AdmitAnswer: ...
+        self, address: str, name: Literal["Admit"], message: EtcdAdmissionRequest, *, timeout_s: float
+    ) -> EtcdAdmissionResponse: ...
     @overload
     async def ask(
-        self, address: str, name: Literal["Defragment"], message: DefragmentQuestion, *, timeout_s: float
-    ) -> DefragmentAnswer: ...
+        self, address: str, name: Literal["Defragment"], message: DefragmentRequest, *, timeout_s: float
+    ) -> DefragmentResponse: ...
     async def ask(
-        self, address: str, name: QuestionName, message: Mapping[str, object], *, timeout_s: float
+        self, address: str, name: LinkRequestName, message: Mapping[str, object], *, timeout_s: float
     ) -> Mapping[str, object]:
         """Send a request to the peers daemon of another host, and return its response.
 
         Raises:
             ForeignCookieError: it has another cookie.
-            UnreachableError: it does not answer; it may have done what it was asked for.
+            HostUnreachableError: it does not answer; it may have done what it was asked for.
         """
         if (stream := self._streams_by_address.get(address)) is None or stream.is_closed:
             assert self._credentials is not None  # noqa: S101 - the link is open
             # The next daemon of a host may have another address.
             self._streams_by_address = {at: each for at, each in self._streams_by_address.items() if not each.is_closed}
-            channel = grpc.aio.secure_channel(address, self._credentials, options=CLIENT_OPTIONS)
-            stream = self._streams_by_address[address] = HostStream(address, channel, f"/{SERVICE}/{METHOD}")
+            channel = grpc.aio.secure_channel(address, self._credentials, options=GRPC_CLIENT_OPTIONS)
+            stream = self._streams_by_address[address] = HostStream(
+                address, channel, f"/{GRPC_SERVICE_NAME}/{GRPC_METHOD_NAME}"
+            )
         try:
-            async with asyncio.timeout(timeout_s + ANSWER_GRACE_S):
+            async with asyncio.timeout(timeout_s + RESPONSE_GRACE_PERIOD_S):
                 return await stream.ask(name, message, timeout_s=timeout_s)
         except TimeoutError:
-            raise UnreachableError(f"{address} does not answer") from None
+            raise HostUnreachableError(f"{address} does not answer") from None
         except ForeignCookieError as error:
             self._log.error("%s", error)
             raise
@@ -211,14 +217,14 @@ class Link:
         answer_tasks: set[asyncio.Task[None]] = set()
         try:
             async for question in questions:
-                task = asyncio.create_task(self._answer_question(writer, json.loads(question)))
+                task = asyncio.create_task(self._handle_request(writer, json.loads(question)))
                 answer_tasks.add(task)
                 task.add_done_callback(answer_tasks.discard)
         finally:
             for each in (writer.task, *answer_tasks):
                 each.cancel()
 
-    async def _answer_question(self, writer: StreamMessageWriter, question: QuestionFrame) -> None:
+    async def _handle_request(self, writer: StreamMessageWriter, question: RequestFrame) -> None:
         try:
             # The name says which fields the parsed request has.
             handler = cast("Callable[[Mapping[str, object]], Awaitable[JsonObject]]", self._handlers[question["name"]])

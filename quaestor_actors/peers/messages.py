@@ -18,24 +18,29 @@ from quaestor_actors.core.peers.peer import PeerRecord
 from quaestor_actors.core.peers.routing import (
     CONNECTION_CUT,
     RECEIVER_ABSENT,
-    RETRIED_FAILURES,
+    RETRYABLE_FAILURE_KINDS,
     DeliveryFailure,
     select_receiver,
 )
 from quaestor_actors.core.peers.session_state import LocalMember
 from quaestor_actors.peers.connection import ControlConnection
 from quaestor_actors.peers.group_session import GroupSession
-from quaestor_actors.peers.streams import ForeignCookieError, UnreachableError
+from quaestor_actors.peers.streams import ForeignCookieError, HostUnreachableError
 from quaestor_actors.util.backoff import grow_delay
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.protocol import AskFields, MemberAnswer, MessageFields, TellFields
-    from quaestor_actors.peers.link_protocol import DeliverQuestion, PeerEnvelope
+    from quaestor_actors.cluster.protocol import (
+        AskMemberFields,
+        IncomingMessageFields,
+        MemberAnswer,
+        OneWayMessageFields,
+    )
+    from quaestor_actors.peers.link_protocol import DeliverRequest, PeerEnvelope
 
 FIRST_RETRY_DELAY_S = 0.01
 MAX_RETRY_DELAY_S = 0.2
 """The longest delay in seconds before a message is sent again."""
-ONE_WAY_TIMEOUT_S = 10.0
+ONE_WAY_MESSAGE_TIMEOUT_S = 10.0
 """The seconds allowed for delivering a message that needs no answer."""
 ANSWER_CHECK_INTERVAL_S = 1.0
 """The longest time between two checks of a member that has not answered yet."""
@@ -47,7 +52,7 @@ MAX_IN_FLIGHT_BYTES = 64_000_000
 They wait in memory while a receiver hangs.
 """
 
-_AnswerKey = tuple[int, str]
+_PendingAnswerKey = tuple[int, str]
 
 
 class MessageRouter:
@@ -57,32 +62,32 @@ class MessageRouter:
         self, sessions: Iterable[GroupSession], connections: Mapping[int, ControlConnection], loop: TaskSpawner
     ) -> None:
         """Store the daemon's sessions, connections and event loop."""
-        self.delivered_by_group: Counter[str] = Counter()
+        self.delivered_count_by_group: Counter[str] = Counter()
         """The number of messages from local members that arrived, and were answered if needed, by group."""
-        self.failed_by_group: Counter[str] = Counter()
+        self.failed_count_by_group: Counter[str] = Counter()
         """The number of messages from local members that failed, by group."""
         self._sessions = sessions
         self._connections = connections
         self._loop = loop
         self._in_flight_bytes = 0
-        self._pending_answers: dict[_AnswerKey, asyncio.Future[MemberAnswer]] = {}
+        self._pending_answers: dict[_PendingAnswerKey, asyncio.Future[MemberAnswer]] = {}
         """The futures of the answers awaited from local members, by connection number and request key."""
 
     # From members here
 
-    def send_question(self, session: GroupSession, connection: ControlConnection, fields: AskFields) -> None:
+    def send_request(self, session: GroupSession, connection: ControlConnection, fields: AskMemberFields) -> None:
         """Forward a local member's request to its receiver, and send the answer back."""
         # The member may have left before the task begins.
         self._loop.spawn(
-            self._ask_and_reply(session, connection, session.state.local_members[connection.number], fields)
+            self._forward_request_and_reply(session, connection, session.state.local_members[connection.number], fields)
         )
 
-    async def _ask_and_reply(
-        self, session: GroupSession, connection: ControlConnection, local: LocalMember, fields: AskFields
+    async def _forward_request_and_reply(
+        self, session: GroupSession, connection: ControlConnection, local: LocalMember, fields: AskMemberFields
     ) -> None:
         # A request older than this connection may have been sent already, by this daemon or the previous one.
         is_repeat = fields["until"] - fields["timeout_s"] < connection.opened_at
-        answer = await self._send_and_count(
+        answer = await self._send_and_count_outcome(
             session, {**fields, "is_repeat": is_repeat, "group": local.group, "sender": local.peer.identifier}
         )
         if "kind" in answer:
@@ -90,7 +95,7 @@ class MessageRouter:
         else:
             connection.send({"answered": {**answer, "id": fields["id"]}})
 
-    def send_one_way(self, session: GroupSession, connection: ControlConnection, fields: TellFields) -> None:
+    def send_one_way(self, session: GroupSession, connection: ControlConnection, fields: OneWayMessageFields) -> None:
         """Forward a message that needs no answer to one member, or to all other members of the group."""
         local = session.state.local_members[connection.number]
         members = session.state.groups.get(local.group, GroupState()).members
@@ -101,8 +106,8 @@ class MessageRouter:
                 "to": to,
                 "key": None,
                 "is_repeat": False,
-                "timeout_s": ONE_WAY_TIMEOUT_S,
-                "until": read_boot_clock() + ONE_WAY_TIMEOUT_S,
+                "timeout_s": ONE_WAY_MESSAGE_TIMEOUT_S,
+                "until": read_boot_clock() + ONE_WAY_MESSAGE_TIMEOUT_S,
                 "group": local.group,
                 "sender": local.peer.identifier,
             }
@@ -110,9 +115,9 @@ class MessageRouter:
 
     async def _send_one_way(self, session: GroupSession, envelope: PeerEnvelope) -> None:
         # Nobody waits for the outcome.
-        await self._send_and_count(session, envelope)
+        await self._send_and_count_outcome(session, envelope)
 
-    async def _send_and_count(self, session: GroupSession, envelope: PeerEnvelope) -> MemberAnswer:
+    async def _send_and_count_outcome(self, session: GroupSession, envelope: PeerEnvelope) -> MemberAnswer:
         """Send a message, count it as delivered or failed, and return the answer or the failure."""
         size = len(envelope.get("body") or envelope.get("bytes") or "")
         if self._in_flight_bytes + size > MAX_IN_FLIGHT_BYTES:
@@ -124,7 +129,7 @@ class MessageRouter:
             self._in_flight_bytes += size
             answer = await self._send_with_retries(session, envelope)
             self._in_flight_bytes -= size
-        (self.failed_by_group if "kind" in answer else self.delivered_by_group)[envelope["group"]] += 1
+        (self.failed_count_by_group if "kind" in answer else self.delivered_count_by_group)[envelope["group"]] += 1
         return answer
 
     async def _send_with_retries(self, session: GroupSession, envelope: PeerEnvelope) -> MemberAnswer:
@@ -140,7 +145,7 @@ class MessageRouter:
             else:
                 answer = await self._send_once(session, found, envelope)
                 # Without a key, the receiver would not know a repeat.
-                retried = RETRIED_FAILURES if envelope["key"] is not None else {RECEIVER_ABSENT}
+                retried = RETRYABLE_FAILURE_KINDS if envelope["key"] is not None else {RECEIVER_ABSENT}
                 if "kind" not in answer or answer["kind"] not in retried:
                     return answer
                 envelope["is_repeat"] |= answer["kind"] == CONNECTION_CUT
@@ -152,22 +157,24 @@ class MessageRouter:
     async def _send_once(self, session: GroupSession, member: StoredMember, unaddressed: PeerEnvelope) -> MemberAnswer:
         """Send a message to its receiver once."""
         peer = member.peer
-        envelope: DeliverQuestion = {**unaddressed, "receiver": peer.identifier, "process": _identify_process(peer)}
-        if self._list_connection_numbers(envelope) or any(_has_lease(each, member.lease) for each in self._sessions):
+        envelope: DeliverRequest = {**unaddressed, "receiver": peer.identifier, "process": _identify_process(peer)}
+        if self._list_receiver_connection_numbers(envelope) or any(
+            _has_lease(each, member.lease) for each in self._sessions
+        ):
             return await self.deliver(envelope)
-        if not peer.link_address or session.link is None:
+        if not peer.daemon_address or session.link is None:
             return {"kind": "input", "reason": _explain_missing_link(member, envelope["group"])}
         try:
             timeout_s = envelope["until"] - read_boot_clock()
-            return await session.link.ask(peer.link_address, "Deliver", envelope, timeout_s=timeout_s)
+            return await session.link.ask(peer.daemon_address, "Deliver", envelope, timeout_s=timeout_s)
         except ForeignCookieError as error:
             return {"kind": "input", "reason": str(error)}
-        except UnreachableError as error:
+        except HostUnreachableError as error:
             return {"kind": CONNECTION_CUT, "reason": str(error)}
 
     # To members here
 
-    async def deliver(self, envelope: DeliverQuestion) -> MemberAnswer:
+    async def deliver(self, envelope: DeliverRequest) -> MemberAnswer:
         """Deliver a message to a member on this host, and return the member's answer."""
         connection, name = self._find_receiver_connection(envelope), envelope["receiver"]
         if connection is None:
@@ -175,23 +182,23 @@ class MessageRouter:
         if connection.unread_bytes > MAX_UNREAD_BYTES:
             return {"kind": RECEIVER_ABSENT, "reason": f"{name} does not read its messages"}
         if envelope["key"] is None:
-            connection.send({"message": _build_delivery(envelope, to_leader=False)})
+            connection.send({"message": _build_delivered_message(envelope, to_leader=False)})
             return {}
         answer_key = connection.number, envelope["key"]
         if (answer := self._pending_answers.get(answer_key)) is None:
             answer = self._pending_answers[answer_key] = asyncio.get_running_loop().create_future()
-            connection.send({"message": _build_delivery(envelope, to_leader=envelope["to"] is None)})
+            connection.send({"message": _build_delivered_message(envelope, to_leader=envelope["to"] is None)})
             self._schedule_answer_check(answer_key, envelope)
         return await asyncio.shield(answer)
 
-    def _schedule_answer_check(self, answer_key: _AnswerKey, envelope: DeliverQuestion) -> None:
+    def _schedule_answer_check(self, answer_key: _PendingAnswerKey, envelope: DeliverRequest) -> None:
         left_s = envelope["until"] - read_boot_clock()
         timer = asyncio.get_running_loop().call_later(
             min(left_s, ANSWER_CHECK_INTERVAL_S), self._check_pending_answer, answer_key, envelope
         )
         self._pending_answers[answer_key].add_done_callback(lambda _: timer.cancel())
 
-    def _check_pending_answer(self, answer_key: _AnswerKey, envelope: DeliverQuestion) -> None:
+    def _check_pending_answer(self, answer_key: _PendingAnswerKey, envelope: DeliverRequest) -> None:
         """Fail a pending request if it has timed out, or if it went to a hung leader that was replaced."""
         name = envelope["receiver"]
         if answer_key not in self._pending_answers:
@@ -199,9 +206,9 @@ class MessageRouter:
             return
         if read_boot_clock() >= envelope["until"]:
             reason = f"{name} has not answered within {envelope['timeout_s']:g} s"
-            self._resolve_answer(answer_key, {"kind": "timeout", "reason": reason})
+            self._resolve_pending_answer(answer_key, {"kind": "timeout", "reason": reason})
         elif envelope["to"] is None and self._is_replaced_leader(answer_key[0], name):
-            self._resolve_answer(
+            self._resolve_pending_answer(
                 answer_key, {"kind": CONNECTION_CUT, "reason": f"{name} does not answer, and leads no more"}
             )
         else:
@@ -211,44 +218,44 @@ class MessageRouter:
         for session in self._sessions:
             if (local := session.state.local_members.get(number)) is not None:
                 leader = session.state.get_group(local).leader
-                is_silent = local.is_silent(read_boot_clock(), session.rules)
+                is_silent = local.has_heartbeat_timed_out(read_boot_clock(), session.rules)
                 return is_silent and leader is not None and leader.value != name
         return False
 
-    def _resolve_answer(self, answer_key: _AnswerKey, answer: MemberAnswer) -> None:
+    def _resolve_pending_answer(self, answer_key: _PendingAnswerKey, answer: MemberAnswer) -> None:
         if (awaited := self._pending_answers.pop(answer_key, None)) is not None:
             awaited.set_result(answer)
 
     def on_answer(self, connection: ControlConnection, key: str, answer: MemberAnswer) -> None:
         """Pass the answer of a local member to the task that waits for it."""
-        self._resolve_answer((connection.number, key), answer)
+        self._resolve_pending_answer((connection.number, key), answer)
 
     def on_connection_lost(self, connection: ControlConnection) -> None:
         """Fail all requests that still wait for an answer on a connection that has closed."""
         for answer_key in [answer_key for answer_key in self._pending_answers if answer_key[0] == connection.number]:
-            self._resolve_answer(
+            self._resolve_pending_answer(
                 answer_key, {"kind": CONNECTION_CUT, "reason": "the connection of the member has ended"}
             )
 
-    def _find_receiver_connection(self, envelope: DeliverQuestion) -> ControlConnection | None:
-        connections = (self._connections.get(number) for number in self._list_connection_numbers(envelope))
+    def _find_receiver_connection(self, envelope: DeliverRequest) -> ControlConnection | None:
+        connections = (self._connections.get(number) for number in self._list_receiver_connection_numbers(envelope))
         return next((each for each in connections if each is not None), None)
 
-    def _list_connection_numbers(self, envelope: DeliverQuestion) -> list[int]:
+    def _list_receiver_connection_numbers(self, envelope: DeliverRequest) -> list[int]:
         """Return the numbers of the local connections, open or closed, over which the receiver has joined."""
         name = envelope["group"], envelope["receiver"]
         return [
             number
             for session in self._sessions
-            for number in session.state.member_numbers.get(name, ())
+            for number in session.state.connection_numbers_by_key.get(name, ())
             if session.state.local_members[number].has_joined
             and _identify_process(session.state.local_members[number].peer) == envelope["process"]
         ]
 
 
-def _build_delivery(envelope: PeerEnvelope, *, to_leader: bool) -> MessageFields:
+def _build_delivered_message(envelope: PeerEnvelope, *, to_leader: bool) -> IncomingMessageFields:
     """Return the fields of a message as they are delivered to the receiving member."""
-    message: MessageFields = {
+    message: IncomingMessageFields = {
         "key": envelope["key"],
         "sender": envelope["sender"],
         "is_repeat": envelope["is_repeat"],

@@ -11,13 +11,13 @@ from quaestor_actors.core.peers.join_request import Address, UnusableMessageErro
 from quaestor_actors.errors import OperationError
 from quaestor_actors.peers.group_session import GroupSession
 from quaestor_actors.peers.host_cluster import MultiHostEtcd
-from quaestor_actors.peers.links import Link, LinkSettings
-from quaestor_actors.peers.stores import ChosenStore
+from quaestor_actors.peers.links import LinkSettings, PeersDaemonLink
+from quaestor_actors.peers.stores import ChosenEtcd
 
 if TYPE_CHECKING:
     from quaestor_actors.peers.link_protocol import DeliverHandler, LinkHandlers
 
-CHECK_INTERVAL_S = 1.0
+ETCD_CHECK_INTERVAL_S = 1.0
 
 
 class NeighbourHosts:
@@ -32,12 +32,12 @@ class NeighbourHosts:
             loop: runs tasks.
         """
         self._sessions = sessions
-        self._deliver = deliver
+        self._deliver_handler = deliver
         self._loop = loop
-        self._links: dict[LinkSettings, Link] = {}
-        self._clusters: dict[Address, MultiHostEtcd] = {}
+        self._links: dict[LinkSettings, PeersDaemonLink] = {}
+        self._etcds_by_address: dict[Address, MultiHostEtcd] = {}
 
-    async def open_link(self, store: ChosenStore, host: str) -> Link | None:
+    async def open_link(self, store: ChosenEtcd, host: str) -> PeersDaemonLink | None:
         """Open and return a group's link to other hosts, and start the group's multi-host etcd if it has one.
 
         Args:
@@ -50,19 +50,19 @@ class NeighbourHosts:
         if not store.cookie_file:
             return None
         address = store.this or (host, 0)
-        cluster = None if store.this is None else self._ensure_host_cluster(store.this)
+        cluster = None if store.this is None else self._ensure_multi_host_etcd(store.this)
         settings = LinkSettings(*address, store.cookie_file)
         if (link := self._links.get(settings)) is None:
-            handlers: LinkHandlers = {"Deliver": self._deliver}
+            handlers: LinkHandlers = {"Deliver": self._deliver_handler}
             if cluster is not None:
                 handlers |= {
                     "Hello": cluster.handle_hello,
                     "Admit": cluster.handle_admit,
                     "Defragment": cluster.handle_defragment,
                 }
-            link = self._links[settings] = Link(settings, handlers)
+            link = self._links[settings] = PeersDaemonLink(settings, handlers)
         if cluster is not None and store.hosts is not None:
-            cluster.hosts = store.hosts.names
+            cluster.hosts = store.hosts.address_strings
         try:
             await link.open()
         except OperationError as error:
@@ -71,23 +71,23 @@ class NeighbourHosts:
             raise UnusableMessageError(start_error)
         return link
 
-    def get_etcd_error(self, store: ChosenStore) -> str:
+    def get_etcd_error(self, store: ChosenEtcd) -> str:
         """Return why this host's member of a multi-host etcd is down.
 
         The result is empty if the etcd runs, or if this host does not run it.
         """
-        cluster = None if store.this is None else self._clusters.get(store.this)
+        cluster = None if store.this is None else self._etcds_by_address.get(store.this)
         return "" if cluster is None else cluster.outage_reason
 
-    def _ensure_host_cluster(self, this_host: Address) -> MultiHostEtcd:
-        if (found := self._clusters.get(this_host)) is None:
-            found = self._clusters[this_host] = MultiHostEtcd(this_host)
-            self._loop.spawn(self._manage_cluster(found))
+    def _ensure_multi_host_etcd(self, this_host: Address) -> MultiHostEtcd:
+        if (found := self._etcds_by_address.get(this_host)) is None:
+            found = self._etcds_by_address[this_host] = MultiHostEtcd(this_host)
+            self._loop.spawn(self._run_etcd_maintenance(found))
         return found
 
-    async def _manage_cluster(self, cluster: MultiHostEtcd) -> None:
+    async def _run_etcd_maintenance(self, cluster: MultiHostEtcd) -> None:
         while True:
-            await asyncio.sleep(CHECK_INTERVAL_S)
+            await asyncio.sleep(ETCD_CHECK_INTERVAL_S)
             sessions = (each for each in self._sessions if each.store.this == cluster.own_address)
             await cluster.run_periodic_tasks([each for each in sessions if each.state.is_current])
 
@@ -95,5 +95,5 @@ class NeighbourHosts:
         """Close all links, and stop all etcds."""
         for open_link in self._links.values():
             await open_link.close()
-        for cluster in self._clusters.values():
+        for cluster in self._etcds_by_address.values():
             await cluster.stop()

@@ -21,21 +21,21 @@ from quaestor_actors.adapters.etcd.program import choose_etcd
 from quaestor_actors.adapters.keeper.maintenance import EtcdMaintainer
 from quaestor_actors.adapters.machine.disk_errors import find_write_error
 from quaestor_actors.adapters.output.rotation import LogRotationError, rotate
-from quaestor_actors.core.etcd.choice import NoEtcdError
+from quaestor_actors.core.etcd.choice import NoSuitableEtcdError
 from quaestor_actors.core.etcd.upkeep import UpkeepRules
-from quaestor_actors.core.location import UNIX_SCHEME
+from quaestor_actors.core.location import UNIX_SOCKET_PREFIX
 from quaestor_actors.core.spec import StoreSpec
-from quaestor_actors.peers.etcd_process import STANDALONE_PLAN, EtcdPlan, spawn_etcd
+from quaestor_actors.peers.etcd_process import STANDALONE_ETCD_PLAN, EtcdLaunchPlan, spawn_etcd
 from quaestor_actors.util import system_calls
 from quaestor_actors.util.backoff import grow_delay
 
-OWN_ETCD_SPEC = StoreSpec(endpoints=((f"{UNIX_SCHEME}localhost:1", 0),))
+OWN_ETCD_SPEC = StoreSpec(endpoints=((f"{UNIX_SOCKET_PREFIX}localhost:1", 0),))
 """The connection settings of the daemon's etcd, which listens on a Unix socket.
 
 The socket is in the daemon's working directory. etcd requires a name and a number.
 """
 
-UPKEEP_RULES = UpkeepRules(is_attended=True)
+ETCD_MAINTENANCE_RULES = UpkeepRules(is_saved_by_daemon=True)
 
 FIRST_RESTART_DELAY_S = 0.1
 """The initial delay in seconds before etcd is restarted.
@@ -43,24 +43,26 @@ FIRST_RESTART_DELAY_S = 0.1
 It doubles each time etcd exits early, up to `MAX_RESTART_DELAY_S`.
 """
 MAX_RESTART_DELAY_S = 5.0
-STABLE_AFTER_S = 2.0
+MIN_STABLE_UPTIME_S = 2.0
 """The seconds that etcd must run for its start to count as successful."""
-ERROR_RETENTION_S = 10.0
+EXIT_REASON_RETENTION_S = 10.0
 """The seconds for which the reason for etcd's exit is still reported."""
 STOP_TIMEOUT_S = 5.0
 POLL_INTERVAL_S = 0.01
 MAX_LOG_BYTES = 1_000_000
-ERROR_LEVELS = frozenset({"error", "dpanic", "panic", "fatal"})
+ERROR_LOG_LEVELS = frozenset({"error", "dpanic", "panic", "fatal"})
 """The log levels of the messages that explain why etcd has exited."""
 
 
-class OwnEtcd:
+class DaemonManagedEtcd:
     """Keeps one etcd process running in the daemon's working directory.
 
     Call all methods on the daemon's event loop.
     """
 
-    def __init__(self, pid: int | None, plan: EtcdPlan = STANDALONE_PLAN, spec: StoreSpec = OWN_ETCD_SPEC) -> None:
+    def __init__(
+        self, pid: int | None, plan: EtcdLaunchPlan = STANDALONE_ETCD_PLAN, spec: StoreSpec = OWN_ETCD_SPEC
+    ) -> None:
         """Adopt an etcd that was started already.
 
         Args:
@@ -71,7 +73,7 @@ class OwnEtcd:
         self.plan = plan
         """The settings for the next start of etcd."""
         self.store = EtcdAdminClient(spec, environ={}, log=logging.getLogger("etcd.care"))
-        self.maintenance = EtcdMaintainer(self.store, UPKEEP_RULES)
+        self.maintenance = EtcdMaintainer(self.store, ETCD_MAINTENANCE_RULES)
         self._maintenance_task: asyncio.Task[None] | None = None
         self._pid = pid
         self._pidfd: int | None = None
@@ -93,7 +95,7 @@ class OwnEtcd:
 
         It is empty if etcd runs, or if the reason is unknown.
         """
-        return self._last_error if time.monotonic() < self._ended_at + ERROR_RETENTION_S else ""
+        return self._last_error if time.monotonic() < self._ended_at + EXIT_REASON_RETENTION_S else ""
 
     @property
     def _log_file(self) -> Path:
@@ -114,7 +116,7 @@ class OwnEtcd:
         try:
             program = choose_etcd(Path(self.plan.data_directory), search_path=os.environ.get("PATH", os.defpath))
             self._pid = spawn_etcd(program.path, self.plan)
-        except NoEtcdError as error:
+        except NoSuitableEtcdError as error:
             return str(error)
         except OSError as error:
             self._schedule_restart(f"it does not start: {error.strerror}")
@@ -154,14 +156,14 @@ class OwnEtcd:
     def _schedule_restart(self, reason: str) -> None:
         self._ended_at = time.monotonic()
         self._last_error = f"the etcd of the peers daemon does not run: {find_write_error(Path.cwd()) or reason}"
-        has_settled = self._ended_at > self._started_at + STABLE_AFTER_S
+        has_settled = self._ended_at > self._started_at + MIN_STABLE_UPTIME_S
         self._restart_delay_s = (
             FIRST_RESTART_DELAY_S if has_settled else grow_delay(self._restart_delay_s, max_s=MAX_RESTART_DELAY_S)
         )
         self._log.error("%s; it starts again in %g s", self._last_error, self._restart_delay_s)
-        self._restart_timer = asyncio.get_running_loop().call_later(self._restart_delay_s, self._start_again)
+        self._restart_timer = asyncio.get_running_loop().call_later(self._restart_delay_s, self._on_restart_timer)
 
-    def _start_again(self) -> None:
+    def _on_restart_timer(self) -> None:
         self._restart_timer = None
         if start_error := self.start():
             self._schedule_restart(start_error)
@@ -205,6 +207,6 @@ def _read_last_error(log: Path) -> str:
             # Stack traces may follow it, and others write lines, too.
             with contextlib.suppress(ValueError, LookupError, TypeError):
                 entry = json.loads(line)
-                if entry["level"] in ERROR_LEVELS:
+                if entry["level"] in ERROR_LOG_LEVELS:
                     return f": {entry['msg']}" + (f": {entry['error']}" if "error" in entry else "")
     return f"; see {log}"

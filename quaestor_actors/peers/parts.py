@@ -9,8 +9,8 @@ from quaestor_actors.adapters.etcd.store_thread import TaskSpawner
 from quaestor_actors.peers.connection import ControlConnection
 from quaestor_actors.peers.records import GroupEventLog
 from quaestor_actors.peers.sessions import SessionPool
-from quaestor_actors.peers.spaces import SpaceMonitor
-from quaestor_actors.peers.stores import ChosenStore
+from quaestor_actors.peers.spaces import EtcdSpaceMonitor
+from quaestor_actors.peers.stores import ChosenEtcd
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.snapshot import EtcdHostSnapshot
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from quaestor_actors.peers.neighbours import NeighbourHosts
 
 
-class LazyComponents:
+class LazyDaemonComponents:
     """Imports and creates each component of the peers daemon on first use.
 
     That saves a fifth of the daemon's start time.
@@ -35,21 +35,21 @@ class LazyComponents:
         """Store the dependencies of the components, which are created later."""
         self._sessions = sessions
         self._connections = connections
-        self._records = records
+        self._event_log = records
         self._loop = loop
-        self.spaces = SpaceMonitor(sessions, loop)
-        self._messages: MessageRouter | None = None
+        self.etcd_space_monitor = EtcdSpaceMonitor(sessions, loop)
+        self._message_router: MessageRouter | None = None
         self._neighbours: NeighbourHosts | None = None
-        self._host_watch: EtcdHostMonitor | None = None
+        self._etcd_host_monitor: EtcdHostMonitor | None = None
 
     @property
-    def messages(self) -> MessageRouter:
+    def message_router(self) -> MessageRouter:
         """The router for messages between members."""
-        if self._messages is None:
+        if self._message_router is None:
             from quaestor_actors.peers.messages import MessageRouter  # noqa: PLC0415
 
-            self._messages = MessageRouter(self._sessions, self._connections, self._loop)
-        return self._messages
+            self._message_router = MessageRouter(self._sessions, self._connections, self._loop)
+        return self._message_router
 
     @property
     def neighbours(self) -> NeighbourHosts:
@@ -58,38 +58,45 @@ class LazyComponents:
             from quaestor_actors.peers.host_watch import EtcdHostMonitor  # noqa: PLC0415
             from quaestor_actors.peers.neighbours import NeighbourHosts  # noqa: PLC0415
 
-            self._neighbours = NeighbourHosts(self._sessions, self.messages.deliver, self._loop)
-            self._host_watch = EtcdHostMonitor(self._sessions, self._records, self._loop)
+            self._neighbours = NeighbourHosts(self._sessions, self.message_router.deliver, self._loop)
+            self._etcd_host_monitor = EtcdHostMonitor(self._sessions, self._event_log, self._loop)
         return self._neighbours
 
     def poll(self) -> None:
         """Check that other hosts are reachable and that etcds have space. The daemon calls this every second."""
-        self.spaces.update()
-        if self._host_watch is not None:
-            self._host_watch.poll_hosts()
+        self.etcd_space_monitor.update()
+        if self._etcd_host_monitor is not None:
+            self._etcd_host_monitor.poll_hosts()
 
     def on_connection_lost(self, connection: ControlConnection) -> None:
         """Tell the message router, if there is one, that a member's connection has closed."""
-        if self._messages is not None:
-            self._messages.on_connection_lost(connection)
+        if self._message_router is not None:
+            self._message_router.on_connection_lost(connection)
 
     def count_messages(self, group: str) -> tuple[int, int]:
         """Return the numbers of delivered and of failed messages that local members have sent to a group."""
         return (
             (0, 0)
-            if self._messages is None
-            else (self._messages.delivered_by_group[group], self._messages.failed_by_group[group])
+            if self._message_router is None
+            else (
+                self._message_router.delivered_count_by_group[group],
+                self._message_router.failed_count_by_group[group],
+            )
         )
 
-    def get_etcd_error(self, store: ChosenStore) -> str:
+    def get_etcd_error(self, store: ChosenEtcd) -> str:
         """Return why a multi-host etcd does not answer, or an empty string if the reason is unknown."""
-        if self._neighbours is None or self._host_watch is None:
+        if self._neighbours is None or self._etcd_host_monitor is None:
             return ""
-        return self._neighbours.get_etcd_error(store) or self._host_watch.explain_missing_majority(store)
+        return self._neighbours.get_etcd_error(store) or self._etcd_host_monitor.explain_missing_majority(store)
 
-    def describe_hosts(self, store: ChosenStore, *, is_serving: bool) -> list[EtcdHostSnapshot]:
+    def describe_hosts(self, store: ChosenEtcd, *, is_serving: bool) -> list[EtcdHostSnapshot]:
         """Return the state of each host of a multi-host etcd. See `EtcdHostMonitor.describe_hosts`."""
-        return [] if self._host_watch is None else self._host_watch.describe_hosts(store, is_serving=is_serving)
+        return (
+            []
+            if self._etcd_host_monitor is None
+            else self._etcd_host_monitor.describe_hosts(store, is_serving=is_serving)
+        )
 
     async def close(self) -> None:
         """Close the links to other hosts, and stop the etcds shared with them."""

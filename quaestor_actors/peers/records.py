@@ -11,10 +11,10 @@ from pathlib import Path
 from queue import SimpleQueue
 from threading import Thread
 
-from quaestor_actors.adapters.records.event_log import EventFollower, EventLog, parse_event
+from quaestor_actors.adapters.records.event_log import EventLog, EventLogReader, parse_event
 from quaestor_actors.core.event import Event
 
-EVENTS_NAME = "events.jsonl"
+EVENTS_FILE_NAME = "events.jsonl"
 CLOSE_TIMEOUT_S = 2.0
 
 
@@ -23,7 +23,7 @@ class GroupEventLog:
 
     def __init__(self) -> None:
         """Start the writer thread. The file is opened later."""
-        self._events = EventLog(Path(EVENTS_NAME))
+        self._events = EventLog(Path(EVENTS_FILE_NAME))
         self._log = logging.getLogger("daemon")
         self._pending_batches: SimpleQueue[list[Event] | None] = SimpleQueue()
         self._thread = Thread(target=self._write_until_closed, daemon=True)
@@ -43,12 +43,12 @@ class GroupEventLog:
             try:
                 self._events.append(events)
             except OSError as error:
-                self._log.error("cannot write %s: %s", EVENTS_NAME, error.strerror)
+                self._log.error("cannot write %s: %s", EVENTS_FILE_NAME, error.strerror)
 
-    def find_term_start(self, group: str, leader: str) -> Event | None:
+    def find_term_start_event(self, group: str, leader: str) -> Event | None:
         """Return the event with which a member became leader, if it is the group's most recent leader."""
         name = json.dumps(group).encode()
-        lines = (line for line in reversed(EventFollower(Path(EVENTS_NAME)).read_new_lines()) if name in line)
+        lines = (line for line in reversed(EventLogReader(Path(EVENTS_FILE_NAME)).read_new_lines()) if name in line)
         events = (event for event in map(parse_event, lines) if event is not None and event.subject == group)
         found = next(events, None)
         return found if found is not None and found.after == leader else None

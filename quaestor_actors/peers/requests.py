@@ -29,34 +29,36 @@ from quaestor_actors.core.peers.session_state import (
     StoppedLeading,
 )
 from quaestor_actors.core.process_id import ProcessId
-from quaestor_actors.core.revision_offset import to_revision
+from quaestor_actors.core.revision_offset import to_etcd_revision
 from quaestor_actors.peers import stores
 from quaestor_actors.peers.background import run_in_daemon_thread
 from quaestor_actors.peers.connection import ControlConnection
 from quaestor_actors.peers.fields import (
-    MAX_TEXT_BYTES,
-    read_answer,
-    read_change,
-    read_envelope,
+    MAX_KEY_OR_NAME_BYTES,
+    read_ask_request,
     read_follow_request,
-    read_number,
-    read_question,
+    read_integer_field,
+    read_member_answer,
+    read_state_change,
     read_state_key,
-    read_text,
-    read_value,
+    read_tell_request,
+    read_text_field,
+    read_value_field,
 )
 from quaestor_actors.peers.group_session import GroupSession
-from quaestor_actors.peers.own_etcd import OwnEtcd
-from quaestor_actors.peers.parts import LazyComponents
+from quaestor_actors.peers.own_etcd import DaemonManagedEtcd
+from quaestor_actors.peers.parts import LazyDaemonComponents
 from quaestor_actors.peers.session_updates import SessionUpdater
 from quaestor_actors.peers.sessions import SessionPool
-from quaestor_actors.peers.stores import ChosenStore
+from quaestor_actors.peers.stores import ChosenEtcd
 
 if TYPE_CHECKING:
-    from quaestor_actors.peers.links import Link
+    from quaestor_actors.peers.links import PeersDaemonLink
     from quaestor_actors.util.json_types import JsonObject
 
-_NON_FATAL_MESSAGES = frozenset({"change", "hand_over", "write", "read", "ask", "tell", "follow", "set", "get"})
+_MESSAGES_WITH_NON_FATAL_ERRORS = frozenset(
+    {"change", "hand_over", "write", "read", "ask", "tell", "follow", "set", "get"}
+)
 """The names of the messages whose errors are answered with `failed`.
 
 An error in any other message closes the connection.
@@ -66,13 +68,15 @@ An error in any other message closes the connection.
 class RequestDispatcher:
     """Dispatches the messages that arrive on the peers daemon's control connections."""
 
-    def __init__(self, sessions: SessionPool, etcd: OwnEtcd, components: LazyComponents, loop: TaskSpawner) -> None:
+    def __init__(
+        self, sessions: SessionPool, etcd: DaemonManagedEtcd, components: LazyDaemonComponents, loop: TaskSpawner
+    ) -> None:
         """Store the components of the daemon that handle the messages."""
         self._sessions = sessions
         self._etcd = etcd
         self._components = components
         self._loop = loop
-        self._updates = SessionUpdater(sessions, components, loop)
+        self._session_updater = SessionUpdater(sessions, components, loop)
         self._sessions_by_connection: dict[int, GroupSession] = {}
         """The session of each connection that has asked to join."""
         self._log = logging.getLogger("daemon")
@@ -85,7 +89,7 @@ class RequestDispatcher:
                 raise UnusableMessageError(f"{name[:50]} must be an object")  # noqa: TRY301 - as the handlers do
             self._dispatch(session, connection, name, fields)
         except UnusableMessageError as error:
-            if name in _NON_FATAL_MESSAGES and isinstance(fields, dict):
+            if name in _MESSAGES_WITH_NON_FATAL_ERRORS and isinstance(fields, dict):
                 connection.send({"failed": {"id": fields.get("id"), "kind": "input", "reason": str(error)}})
             else:
                 connection.refuse("input", str(error))
@@ -101,7 +105,7 @@ class RequestDispatcher:
     ) -> None:
         match name:
             case "hand_over" if session is None:
-                self._hand_over(connection, fields, read_text(fields, "group"))
+                self._request_leader_handover(connection, fields, read_text_field(fields, "group"))
             case "join" if session is None:
                 request = parse_join_request(fields)
                 # The next messages wait until this one is handled.
@@ -126,9 +130,9 @@ class RequestDispatcher:
                 session.apply(HeartbeatReceived(number=number))
             case "stopped":
                 # It may be the text of an error, of any length.
-                token, why = read_number(fields, "token"), str(fields.get("why") or "")[:MAX_TEXT_BYTES]
+                token, why = read_integer_field(fields, "token"), str(fields.get("why") or "")[:MAX_KEY_OR_NAME_BYTES]
                 session.apply(
-                    StoppedLeading(number=number, token=to_revision(token, session.state.token_offset), why=why)
+                    StoppedLeading(number=number, token=to_etcd_revision(token, session.state.token_offset), why=why)
                 )
             case "leave":
                 session.apply(LeaveRequested(number=number))
@@ -139,13 +143,13 @@ class RequestDispatcher:
                     )
                 )
             case "hand_over":
-                self._hand_over(connection, fields, session.state.local_members[number].group)
+                self._request_leader_handover(connection, fields, session.state.local_members[number].group)
             case "ask":
-                self._components.messages.send_question(session, connection, read_question(fields))
+                self._components.message_router.send_request(session, connection, read_ask_request(fields))
             case "tell":
-                self._components.messages.send_one_way(session, connection, read_envelope(fields))
+                self._components.message_router.send_one_way(session, connection, read_tell_request(fields))
             case "answer":
-                self._components.messages.on_answer(connection, *read_answer(fields))
+                self._components.message_router.on_answer(connection, *read_member_answer(fields))
             case _:
                 self._handle_data_message(session, connection, name, fields)
 
@@ -158,27 +162,27 @@ class RequestDispatcher:
                 session.write_value(
                     connection,
                     fields.get("id"),
-                    read_text(fields, "key", is_required=True),
-                    value=read_value(fields),
-                    token=read_number(fields, "token"),
+                    read_text_field(fields, "key", is_required=True),
+                    value=read_value_field(fields),
+                    token=read_integer_field(fields, "token"),
                 )
             case "read":
-                session.read_value(connection, fields.get("id"), read_text(fields, "key", is_required=True))
+                session.read_value(connection, fields.get("id"), read_text_field(fields, "key", is_required=True))
             case "follow":
-                session.states.follow(
+                session.states.subscribe(
                     connection, session.state.local_members[connection.number].group, read_follow_request(fields)
                 )
             case "forget":
-                session.states.forget(connection, fields.get("id"))
+                session.states.cancel_request(connection, fields.get("id"))
             case "set":
-                session.write_state(connection, fields.get("id"), read_change(fields))
+                session.write_state(connection, fields.get("id"), read_state_change(fields))
             case "get":
                 session.read_state(connection, fields.get("id"), read_state_key(fields))
             case _:
                 # A later version may send it.
                 self._log.info("a service sends %r, which this version does not know", name[:50])
 
-    async def resume_shared_etcd(self, store: ChosenStore) -> None:
+    async def resume_shared_etcd(self, store: ChosenEtcd) -> None:
         """Resume this host's member of a multi-host etcd, although no local group member needs it."""
         try:
             link = await self._components.neighbours.open_link(store, "")
@@ -190,12 +194,12 @@ class RequestDispatcher:
         """Join a process to its group, then resume handling its messages."""
         try:
             if request.hosts is not None:
-                request = replace(request, hosts=await run_in_daemon_thread(stores.with_this_host, request.hosts))
+                request = replace(request, hosts=await run_in_daemon_thread(stores.with_own_address, request.hosts))
             if request.environment_tag:
-                await run_in_daemon_thread(stores.fetch_cluster, request)
+                await run_in_daemon_thread(stores.update_cluster_files_copy, request)
             store = stores.choose_store(request)
             # On a busy machine, opening the link can take longer than the lease lasts.
-            self._sessions.renew_lease(store, request.group)
+            self._sessions.resume_saved_lease(store, request.group)
             here = (
                 "localhost"
                 if store.is_own
@@ -214,13 +218,13 @@ class RequestDispatcher:
         connection: ControlConnection,
         process: ProcessId,
         request: JoinRequest,
-        store: ChosenStore,
+        store: ChosenEtcd,
         host: str,
-        link: Link | None,
+        link: PeersDaemonLink | None,
     ) -> None:
         session = self._sessions.open(store, request.group)
         session.link = link or session.link
-        self._updates.track_session(session, request)
+        self._session_updater.track_session(session, request)
         if store.is_own and (start_error := self._etcd.start()):
             raise UnusableMessageError(start_error)
         in_cluster = stores.find_cluster_host(request.environment_tag)
@@ -231,12 +235,12 @@ class RequestDispatcher:
             port=request.port,
             metadata=request.metadata,
             standby=request.standby,
-            votes=request.votes,
+            is_in_election=request.votes,
             machine=machine,
             boot=read_boot_id(),
             process=process,
             since=time.time(),
-            link_address="" if session.link is None else session.link.address,
+            daemon_address="" if session.link is None else session.link.address,
         )
         locations = tuple(
             replace(each, host_name=each.host_name or host) for each in stores.list_services_to_register(request)
@@ -244,13 +248,17 @@ class RequestDispatcher:
         self._sessions_by_connection[connection.number] = session
         session.apply(JoinRequested(number=connection.number, group=request.group, peer=peer, services=locations))
 
-    def _hand_over(self, connection: ControlConnection, fields: JsonObject, group: str) -> None:
-        to = read_text(fields, "to")
-        by = read_text(fields, "by") or f"pid {connection.process.pid if connection.process else 0}"
-        request = read_number(fields, "id") if fields.get("id") is not None else 0
+    def _request_leader_handover(self, connection: ControlConnection, fields: JsonObject, group: str) -> None:
+        to = read_text_field(fields, "to")
+        by = read_text_field(fields, "by") or f"pid {connection.process.pid if connection.process else 0}"
+        request = read_integer_field(fields, "id") if fields.get("id") is not None else 0
         for session in self._sessions:
             if group in session.state.groups:
-                session.apply(HandOverRequested(number=connection.number, request=request, group=group, to=to, by=by))
+                session.apply(
+                    HandOverRequested(
+                        number=connection.number, request_number=request, group=group, to=to, requester=by
+                    )
+                )
                 return
         raise UnusableMessageError(f"no member of {group!r} is here")
 

@@ -17,11 +17,11 @@ from quaestor_actors.errors import OperationError
 from quaestor_actors.peers import stores
 from quaestor_actors.peers.background import run_in_daemon_thread
 from quaestor_actors.peers.group_session import GroupSession
-from quaestor_actors.peers.parts import LazyComponents
+from quaestor_actors.peers.parts import LazyDaemonComponents
 from quaestor_actors.peers.sessions import SessionPool
-from quaestor_actors.peers.stores import ChosenStore
+from quaestor_actors.peers.stores import ChosenEtcd
 
-UPDATE_INTERVAL_S = 2.0
+SESSION_UPDATE_INTERVAL_S = 2.0
 
 
 @dataclass(slots=True)
@@ -30,14 +30,14 @@ class _TrackedSession:
     """The join request of the member that joined the session last."""
     host: ClusterHost | None = None
     """The cluster host whose address the session's link was opened with."""
-    error: str = ""
+    last_logged_error: str = ""
     """The last update error that was logged for the session."""
 
 
 class SessionUpdater:
     """Runs one update task for each session that depends on a cluster or a cookie."""
 
-    def __init__(self, sessions: SessionPool, components: LazyComponents, loop: TaskSpawner) -> None:
+    def __init__(self, sessions: SessionPool, components: LazyDaemonComponents, loop: TaskSpawner) -> None:
         """Start without any tracked session."""
         self._sessions = sessions
         self._components = components
@@ -48,7 +48,7 @@ class SessionUpdater:
     def track_session(self, session: GroupSession, request: JoinRequest) -> None:
         """Start updating a session's etcd settings and link periodically, until the session ends."""
         # The certificates of an etcd that the daemon keeps change only with a restart.
-        if session.store.is_kept or not (request.environment_tag or request.cookie_file):
+        if session.store.is_run_by_daemon or not (request.environment_tag or request.cookie_file):
             return
         if session not in self._tracked_sessions:
             self._tracked_sessions[session] = _TrackedSession(
@@ -59,15 +59,15 @@ class SessionUpdater:
 
     async def _update_periodically(self, session: GroupSession, tracked: _TrackedSession) -> None:
         while session in self._sessions:
-            await asyncio.sleep(UPDATE_INTERVAL_S)
+            await asyncio.sleep(SESSION_UPDATE_INTERVAL_S)
             try:
                 await self._update_session(session, tracked)
             except OperationError as error:
-                if str(error) != tracked.error:
+                if str(error) != tracked.last_logged_error:
                     self._log.warning("the groups in %s keep their previous settings: %s", session.store.name, error)
-                tracked.error = str(error)
+                tracked.last_logged_error = str(error)
             else:
-                tracked.error = ""
+                tracked.last_logged_error = ""
         del self._tracked_sessions[session]
 
     async def _update_session(self, session: GroupSession, tracked: _TrackedSession) -> None:
@@ -86,10 +86,10 @@ class SessionUpdater:
         here = await run_in_daemon_thread(stores.find_advertised_address, request, session.store)
         link = session.link = await self._components.neighbours.open_link(session.store, here)
         for number, local in tuple(session.state.local_members.items()):
-            if link is not None and not local.end_reason and local.peer.link_address != link.address:
-                session.apply(PeerUpdated(number=number, peer=replace(local.peer, link_address=link.address)))
+            if link is not None and not local.end_reason and local.peer.daemon_address != link.address:
+                session.apply(PeerUpdated(number=number, peer=replace(local.peer, daemon_address=link.address)))
 
 
-def _choose_store_and_host(request: JoinRequest) -> tuple[ChosenStore, ClusterHost | None]:
-    stores.fetch_cluster(request)
+def _choose_store_and_host(request: JoinRequest) -> tuple[ChosenEtcd, ClusterHost | None]:
+    stores.update_cluster_files_copy(request)
     return stores.choose_store(request), stores.find_cluster_host(request.environment_tag)

@@ -18,11 +18,11 @@ from quaestor_actors.peers.connection import ControlConnection
 from quaestor_actors.peers.group_session import GroupSession
 from quaestor_actors.peers.kept_hosts import KeptEtcdsFile
 from quaestor_actors.peers.records import GroupEventLog
-from quaestor_actors.peers.stores import ChosenStore
+from quaestor_actors.peers.stores import ChosenEtcd
 from quaestor_actors.util.atomic_file import write_atomically
 
-LEASES_NAME = "leases.json"
-MAJORITY_WAIT_S = 3600.0
+LEASES_FILE_NAME = "leases.json"
+ETCD_MAJORITY_TIMEOUT_S = 3600.0
 """The seconds that a host without members keeps its etcd running while there is no majority.
 
 The majority may need this host, but the other hosts may never return.
@@ -39,7 +39,7 @@ class SessionPool:
         connections: Mapping[int, ControlConnection],
         records: GroupEventLog,
         on_members_changed: Callable[[], None],
-        get_etcd_error: Callable[[ChosenStore], str],
+        get_etcd_error: Callable[[ChosenEtcd], str],
         idle_s: float,
     ) -> None:
         """Store the sessions' dependencies, and how long a session stays open after its last member.
@@ -48,17 +48,17 @@ class SessionPool:
         """
         self._loop = loop
         self._connections = connections
-        self._records = records
+        self._event_log = records
         self._on_members_changed = on_members_changed
         self._get_etcd_error = get_etcd_error
-        self._idle_s = idle_s
-        self._sessions: dict[ChosenStore, GroupSession] = {}
-        self._unused_since: dict[ChosenStore, float] = {}
-        self._answered_at: dict[ChosenStore, float] = {}
+        self._idle_timeout_s = idle_s
+        self._sessions: dict[ChosenEtcd, GroupSession] = {}
+        self._unused_since: dict[ChosenEtcd, float] = {}
+        self._last_etcd_response_at: dict[ChosenEtcd, float] = {}
         """The time at which each etcd was last known to answer, or at which its session began."""
         self._leases = _load_leases()
-        self._kept_hosts = KeptEtcdsFile()
-        self._resumed_stores: set[ChosenStore] = set()
+        self._kept_etcds_file = KeptEtcdsFile()
+        self._resumed_stores: set[ChosenEtcd] = set()
         """The multi-host etcds that were resumed at start, and for which remote members are not yet known."""
         self._log = logging.getLogger("daemon")
 
@@ -66,11 +66,11 @@ class SessionPool:
         """Yield all sessions."""
         return iter(tuple(self._sessions.values()))
 
-    def has_members(self) -> bool:
+    def has_needed_sessions(self) -> bool:
         """Return whether any group member, connected or not, still needs a session of this daemon."""
-        return any(map(self._is_used, self))
+        return any(map(self._is_session_needed, self))
 
-    def _is_used(self, session: GroupSession) -> bool:
+    def _is_session_needed(self, session: GroupSession) -> bool:
         """Return whether a local or remote group member needs the session.
 
         Remote members need it if this host runs a part of their etcd.
@@ -78,17 +78,18 @@ class SessionPool:
         state, store, now = session.state, session.store, read_boot_clock()
         if state.is_current:
             self._resumed_stores.discard(store)
-            self._answered_at[store] = now
-        may_answer = now < self._answered_at.setdefault(store, now) + MAJORITY_WAIT_S
+            self._last_etcd_response_at[store] = now
+        may_answer = now < self._last_etcd_response_at.setdefault(store, now) + ETCD_MAJORITY_TIMEOUT_S
         # The keys of members that have ended are deleted as soon as etcd answers.
-        return _has_members(session) or (
-            may_answer and (bool(state.local_members) or _is_shared(session) or store in self._resumed_stores)
+        return _has_live_local_members(session) or (
+            may_answer
+            and (bool(state.local_members) or _is_needed_by_other_hosts(session) or store in self._resumed_stores)
         )
 
-    def claim_stores_to_resume(self) -> tuple[ChosenStore, ...]:
+    def claim_stores_to_resume(self) -> tuple[ChosenEtcd, ...]:
         """Return the etcds that the previous daemon ran only for remote members, and mark them as resumed."""
-        self._resumed_stores |= {*self._kept_hosts.previous_stores}
-        return self._kept_hosts.previous_stores
+        self._resumed_stores |= {*self._kept_etcds_file.previous_daemon_stores}
+        return self._kept_etcds_file.previous_daemon_stores
 
     def compute_latest_term_end(self) -> float:
         """Return the latest time until which a local member may believe that it is the leader."""
@@ -96,7 +97,7 @@ class SessionPool:
             (local.leads_until for session in self for local in session.state.local_members.values()), default=0.0
         )
 
-    def open(self, store: ChosenStore, group: str) -> GroupSession:
+    def open(self, store: ChosenEtcd, group: str) -> GroupSession:
         """Return the session for a new member of a group.
 
         Raises:
@@ -104,7 +105,7 @@ class SessionPool:
         """
         for session in self:
             other = session.store
-            if not store.is_shared_with(other) and any(
+            if not store.is_same_etcd_as(other) and any(
                 each.group == group for each in session.state.local_members.values()
             ):
                 raise UnusableMessageError(
@@ -117,7 +118,7 @@ class SessionPool:
         self._sessions[store].update_store(store)
         return self._sessions[store]
 
-    def renew_lease(self, store: ChosenStore, group: str) -> None:
+    def resume_saved_lease(self, store: ChosenEtcd, group: str) -> None:
         """Open a member's session early if the previous daemon saved a lease for that etcd.
 
         This raises the same errors as `open`.
@@ -125,7 +126,7 @@ class SessionPool:
         if self._leases.get(_build_lease_key(store)):
             self.open(store, group)
 
-    def _create_session(self, store: ChosenStore) -> GroupSession:
+    def _create_session(self, store: ChosenEtcd) -> GroupSession:
         key = _build_lease_key(store)
         # Version 0.2.0 named the lease in a cluster's etcd like any other.
         previous = replace(store, cluster=None)
@@ -137,10 +138,10 @@ class SessionPool:
                 {**self._leases, key: lease} if lease else {k: v for k, v in self._leases.items() if k != key}
             )
             try:
-                write_atomically(Path(LEASES_NAME), json.dumps(self._leases))
+                write_atomically(Path(LEASES_FILE_NAME), json.dumps(self._leases))
             except OSError as error:
                 # Only if this daemon is killed now, its members lose their places for a moment.
-                self._log.error("cannot write %s: %s", LEASES_NAME, error.strerror)
+                self._log.error("cannot write %s: %s", LEASES_FILE_NAME, error.strerror)
 
         lease, takeovers = self._leases.get(key, 0), Path(f"takeovers-{zlib.crc32(ascii(key).encode()):08x}.json")
         if lease and not may_adopt_lease(takeovers, now=read_boot_clock(), ttl_s=store.spec.lease_ttl_s):
@@ -151,24 +152,25 @@ class SessionPool:
             connections=self._connections,
             lease=lease,
             save_lease=save_lease,
-            records=self._records,
+            records=self._event_log,
             members_changed=self._on_members_changed,
             explain_etcd_outage=partial(self._get_etcd_error, store),
         )
 
-    def close_unused(self) -> None:
+    def close_unused_sessions(self) -> None:
         """Close sessions that have had no member for some time."""
         now = read_boot_clock()
         for store, session in tuple(self._sessions.items()):
-            if self._is_used(session):
+            if self._is_session_needed(session):
                 self._unused_since.pop(store, None)
-            elif now > self._unused_since.setdefault(store, now) + self._idle_s:
-                del self._sessions[store], self._unused_since[store], self._answered_at[store]
+            elif now > self._unused_since.setdefault(store, now) + self._idle_timeout_s:
+                del self._sessions[store], self._unused_since[store], self._last_etcd_response_at[store]
                 self._loop.spawn(session.close(is_over=True))
-        self._kept_hosts.save_stores(
+        self._kept_etcds_file.save_stores(
             session.store
             for session in self
-            if not _has_members(session) and (_is_shared(session) or session.store in self._resumed_stores)
+            if not _has_live_local_members(session)
+            and (_is_needed_by_other_hosts(session) or session.store in self._resumed_stores)
         )
 
     async def close(self, *, is_over: bool) -> None:
@@ -181,25 +183,25 @@ class SessionPool:
             await session.close(is_over=is_over)
 
 
-def _build_lease_key(store: ChosenStore) -> str:
+def _build_lease_key(store: ChosenEtcd) -> str:
     """Return the name under which the lease of a session is saved."""
     etcd = store.cluster or f"{store.name} {store.spec.user or ''}"
     return f"{etcd} {store.spec.lease_ttl_s:g}"
 
 
-def _has_members(session: GroupSession) -> bool:
+def _has_live_local_members(session: GroupSession) -> bool:
     """Return whether the session has a local member that has not ended."""
     return any(not local.end_reason for local in session.state.local_members.values())
 
 
-def _is_shared(session: GroupSession) -> bool:
+def _is_needed_by_other_hosts(session: GroupSession) -> bool:
     """Return whether members on other hosts need this host's part of the session's etcd."""
     return session.store.this is not None and any(group.members for group in session.state.groups.values())
 
 
 def _load_leases() -> dict[str, int]:
     try:
-        document = json.loads(Path(LEASES_NAME).read_text(encoding="utf-8"))
+        document = json.loads(Path(LEASES_FILE_NAME).read_text(encoding="utf-8"))
         return {str(key): int(lease) for key, lease in document.items()}
     except (FileNotFoundError, ValueError, TypeError, AttributeError):
         return {}

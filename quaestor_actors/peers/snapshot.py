@@ -15,21 +15,21 @@ from quaestor_actors.core.peers.peer import PeerRecord, to_document
 from quaestor_actors.core.peers.space_snapshot import describe_database_space
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.peers.group_session import GroupSession, build_leader_document
-from quaestor_actors.peers.parts import LazyComponents
+from quaestor_actors.peers.parts import LazyDaemonComponents
 from quaestor_actors.util import running_code
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.snapshot import (
+        DaemonEtcdSnapshot,
         DaemonSnapshot,
+        EtcdTlsSnapshot,
         GroupSnapshot,
         PeerSnapshot,
         ServiceDocument,
-        StoreSnapshot,
-        TlsSnapshot,
     )
 
 
-def build_snapshot(sessions: Iterable[GroupSession], components: LazyComponents) -> DaemonSnapshot:
+def build_snapshot(sessions: Iterable[GroupSession], components: LazyDaemonComponents) -> DaemonSnapshot:
     """Return a snapshot of the peers daemon, with all groups in all etcds that it uses."""
     return {
         "version": get_package_version(),
@@ -44,7 +44,7 @@ def list_services(sessions: Iterable[GroupSession]) -> list[ServiceDocument]:
     found = [
         _describe_service(service, group, peer)
         for session in sessions
-        if session.store.is_kept
+        if session.store.is_run_by_daemon
         for group, peer in _iter_offered_members(session)
         for service in peer.services
     ]
@@ -78,21 +78,21 @@ def _describe_service(service: Location, group: str, peer: PeerRecord) -> Servic
     }
 
 
-def _describe_store(session: GroupSession, components: LazyComponents) -> StoreSnapshot:
+def _describe_store(session: GroupSession, components: LazyDaemonComponents) -> DaemonEtcdSnapshot:
     state, spec, now = session.state, session.store.spec, read_boot_clock()
     return {
         "etcd": session.store.name,
-        "is_own": session.store.is_kept,
-        "endpoints": [] if session.store.is_kept else [join_address(*each) for each in spec.endpoints],
+        "is_own": session.store.is_run_by_daemon,
+        "endpoints": [] if session.store.is_run_by_daemon else [join_address(*each) for each in spec.endpoints],
         "hosts": components.describe_hosts(session.store, is_serving=not session.etcd_error),
         "tls": _describe_tls(spec),
-        "space": describe_database_space(components.spaces.get(session.store)),
+        "space": describe_database_space(components.etcd_space_monitor.get(session.store)),
         "user": spec.user,
         "password_file": spec.password_file,
         "offset": state.token_offset,
         "lease_s": session.rules.ttl_s,
-        "lease_left_s": None if state.lease is None else max(0.0, round(state.lease.ends_at - now, 3)),
-        "renewal_s": round(session.renewal_s, 6),
+        "lease_left_s": None if state.lease is None else max(0.0, round(state.lease.expires_at - now, 3)),
+        "renewal_s": round(session.last_lease_renewal_s, 6),
         "trouble": session.etcd_error or None,
         "groups": [_describe_group(session, name, group, components) for name, group in sorted(state.groups.items())],
         "waiting": [
@@ -103,7 +103,9 @@ def _describe_store(session: GroupSession, components: LazyComponents) -> StoreS
     }
 
 
-def _describe_group(session: GroupSession, name: str, group: GroupState, components: LazyComponents) -> GroupSnapshot:
+def _describe_group(
+    session: GroupSession, name: str, group: GroupState, components: LazyDaemonComponents
+) -> GroupSnapshot:
     leader, term = build_leader_document(group, session.state.token_offset), session.terms.get(name)
     messages, failed = components.count_messages(name)
     here = {local.peer.identifier for local in session.state.local_members.values() if local.group == name}
@@ -111,7 +113,7 @@ def _describe_group(session: GroupSession, name: str, group: GroupState, compone
         "group": name,
         "leader": None if leader is None else {**leader, "since": None if term is None else term.since},
         "why": "" if term is None else term.reason,
-        "leader_changes": group.leader_changes,
+        "leader_changes": group.leader_change_count,
         "messages": messages,
         "messages_failed": failed,
         "state_changes": session.count_state_changes(name),
@@ -122,7 +124,7 @@ def _describe_group(session: GroupSession, name: str, group: GroupState, compone
     }
 
 
-def _describe_tls(spec: StoreSpec) -> TlsSnapshot | None:
+def _describe_tls(spec: StoreSpec) -> EtcdTlsSnapshot | None:
     """Return the TLS files with which the daemon connects to an etcd, or None without TLS."""
     if not spec.use_tls:
         return None
@@ -135,7 +137,7 @@ def _describe_peer(group: GroupState, peer: PeerRecord, *, is_here: bool) -> Pee
 
 
 def _determine_role(group: GroupState, peer: PeerRecord) -> PeerRole:
-    if not peer.votes:
+    if not peer.is_in_election:
         return PeerRole.MEMBER
     if peer.standby:
         return PeerRole.STANDBY

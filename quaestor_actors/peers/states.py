@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, NamedTuple
 from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.adapters.etcd.store_thread import TaskSpawner
 from quaestor_actors.core.etcd.space import is_database_full_error
-from quaestor_actors.core.follower import FIRST_RETRY_S, MAX_RETRY_S
+from quaestor_actors.core.follower import MAX_ETCD_RETRY_DELAY_S, MIN_ETCD_RETRY_DELAY_S
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.session_state import LocalMember, PeersSession
 from quaestor_actors.core.peers.slots import WriteInFlight, WritePhase, WriteResult, WriteSlot, WriteSlotPool
-from quaestor_actors.core.revision_offset import to_revision
+from quaestor_actors.core.revision_offset import to_etcd_revision
 from quaestor_actors.core.store import (
     Condition,
     Delete,
@@ -33,18 +33,18 @@ from quaestor_actors.core.store import (
     StoreUnavailableError,
 )
 from quaestor_actors.peers.connection import ControlConnection
-from quaestor_actors.peers.followers import StateReader, StateWatches
-from quaestor_actors.peers.stores import ChosenStore
+from quaestor_actors.peers.followers import SharedStateSubscriber, SharedStateWatchRegistry
+from quaestor_actors.peers.stores import ChosenEtcd
 from quaestor_actors.util.backoff import grow_delay
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import (
-        FailedFields,
         FailureKind,
-        FollowFields,
-        SetFields,
-        ValueFields,
-        WrittenFields,
+        RequestFailedFields,
+        SetStateFields,
+        SubscribeStateFields,
+        ValueReplyFields,
+        WriteSucceededFields,
     )
     from quaestor_actors.util.json_types import Json
 
@@ -59,14 +59,14 @@ class _StateSubscription(NamedTuple):
     """A member's subscription to the changes of a shared state."""
 
     group: str
-    fields: FollowFields
+    fields: SubscribeStateFields
     lease: int
     """The id of the daemon's lease when the member subscribed.
 
     While it stays the same, etcd has not been replaced.
     """
-    reader: StateReader
-    is_replacement: bool = False
+    reader: SharedStateSubscriber
+    is_resent_after_restore: bool = False
     """Whether the state is being sent again because the member's copy predates a restore of etcd.
 
     The member keeps the old copy until the reader has sent the new one.
@@ -84,7 +84,7 @@ class _WriteAttemptResult(NamedTuple):
     slot: WriteSlot | None = None
 
 
-class SharedStates:
+class SharedStateServer:
     """Serves subscriptions, reads and writes of shared states to local members.
 
     Call all methods on the daemon's event loop.
@@ -92,7 +92,7 @@ class SharedStates:
 
     def __init__(
         self,
-        store: ChosenStore,
+        store: ChosenEtcd,
         loop: TaskSpawner,
         *,
         get_session: Callable[[], PeersSession],
@@ -114,17 +114,17 @@ class SharedStates:
         self._get_last_error = get_last_error
         self._subscriptions: dict[tuple[int, Json], _StateSubscription] = {}
         """The subscriptions, by connection number and the member's request id."""
-        self._watches = StateWatches(self._etcd, loop, self._get_offset)
-        self._slots = WriteSlotPool(prefix="", lease=0)
+        self._watches = SharedStateWatchRegistry(self._etcd, loop, self._get_revision_offset)
+        self._write_slots = WriteSlotPool(prefix="", lease=0)
         self._pending_writes: dict[tuple[int, Json], tuple[asyncio.Task[object] | None, WriteSlot | None]] = {}
         """The task of each unfinished write, by connection number and request id.
 
         Each comes with the write's current slot, if it has one.
         """
-        self.changes_by_group: Counter[str] = Counter()
+        self.change_count_by_group: Counter[str] = Counter()
         """The number of changes that local members have made to shared states, by group."""
 
-    def update_store(self, store: ChosenStore) -> None:
+    def update_store(self, store: ChosenEtcd) -> None:
         """Switch to the current connection settings of the etcd."""
         before, self._store = self._store, store
         if store.spec != before.spec:
@@ -138,16 +138,16 @@ class SharedStates:
 
     # Subscriptions
 
-    def follow(self, connection: ControlConnection, group: str, fields: FollowFields) -> None:
+    def subscribe(self, connection: ControlConnection, group: str, fields: SubscribeStateFields) -> None:
         """Subscribe a member to a shared state.
 
         The member gets the whole state and then each change, or else all changes since a revision.
         """
-        self.forget(connection, fields["id"])
-        if fields["since"] is not None and fields["since"] < self._get_offset():
-            _refuse_changes(connection, fields)
+        self.cancel_request(connection, fields["id"])
+        if fields["since"] is not None and fields["since"] < self._get_revision_offset():
+            _refuse_outdated_change_feed(connection, fields)
             return
-        reader = StateReader(connection, fields["id"], fields["since"])
+        reader = SharedStateSubscriber(connection, fields["id"], fields["since"])
         # An unsafe etcd is a reason to refuse only the first read. Later, the state is in use.
         check_store = partial(self._check_store_safety, accepts_unsafe=fields["unsafe"])
         self._watches.add_reader(reader, keys.build_state_prefix(group, fields["state"]), check_store)
@@ -162,49 +162,49 @@ class SharedStates:
         """
         for each in [each for each in self._subscriptions.values() if each.reader.watch is not None]:
             if each.fields["since"] is None:
-                self._replace_copy(each)
+                self._resend_full_state(each)
             elif each.lease != self._get_lease_number():
-                self.forget(each.reader.connection, each.fields["id"])
-                _refuse_changes(each.reader.connection, each.fields)
+                self.cancel_request(each.reader.connection, each.fields["id"])
+                _refuse_outdated_change_feed(each.reader.connection, each.fields)
 
-    def replace_copies(self, group: str) -> None:
+    def resend_states_after_restore(self, group: str) -> None:
         """Send a group's subscribed states again in full when the group's restore has finished.
 
         A watch cannot tell when it has delivered all of the restored data.
         """
         for each in [each for each in self._subscriptions.values() if each.reader.watch is not None]:
             if each.group == group and each.fields["since"] is None:
-                self._replace_copy(each)
+                self._resend_full_state(each)
 
-    def has_outdated_copy(self, number: int) -> bool:
+    def is_awaiting_restored_state(self, number: int) -> bool:
         """Return whether a connection's member still waits for a state to be resent after a restore."""
         own = (
             each
             for (connection_number, _), each in self._subscriptions.items()
-            if connection_number == number and each.is_replacement
+            if connection_number == number and each.is_resent_after_restore
         )
         return any(each.reader.watch is not None and not each.reader.revision for each in own)
 
-    def _replace_copy(self, subscription: _StateSubscription) -> None:
+    def _resend_full_state(self, subscription: _StateSubscription) -> None:
         connection = subscription.reader.connection
-        self.follow(connection, subscription.group, subscription.fields)
+        self.subscribe(connection, subscription.group, subscription.fields)
         request_key = connection.number, subscription.fields["id"]
-        self._subscriptions[request_key] = self._subscriptions[request_key]._replace(is_replacement=True)
+        self._subscriptions[request_key] = self._subscriptions[request_key]._replace(is_resent_after_restore=True)
 
-    def _get_offset(self) -> int:
+    def _get_revision_offset(self) -> int:
         return self._get_session().token_offset
 
     def _get_lease_number(self) -> int:
         lease = self._get_session().lease
         return 0 if lease is None else lease.number
 
-    def forget(self, connection: ControlConnection, number: Json) -> None:
+    def cancel_request(self, connection: ControlConnection, number: Json) -> None:
         """Cancel a member's subscription, or stop retrying its write."""
         request_key = connection.number, number
         if request_key in self._pending_writes:
             writer, slot = self._pending_writes.pop(request_key)
             if slot is not None:
-                self._slots = self._slots.abandon(slot)
+                self._write_slots = self._write_slots.abandon(slot)
             if writer is not None:
                 writer.cancel()
         if request_key in self._subscriptions:
@@ -214,27 +214,27 @@ class SharedStates:
         """Cancel all subscriptions and writes of a closed connection."""
         for connection_number, number in (*self._subscriptions, *self._pending_writes):
             if connection_number == connection.number:
-                self.forget(connection, number)
+                self.cancel_request(connection, number)
 
     async def _check_store_safety(self, *, accepts_unsafe: bool) -> str:
         """Return why this etcd is unsafe for shared states, or an empty string if it is safe."""
-        if self._store.is_kept or self._store.is_managed or accepts_unsafe:
+        if self._store.is_run_by_daemon or self._store.is_run_by_cluster or accepts_unsafe:
             return ""
         return await self._etcd.explain_data_loss_risk()
 
     # Reading and writing
 
-    async def read(self, group: str, state: str, key: str) -> ValueFields:
+    async def read(self, group: str, state: str, key: str) -> ValueReplyFields:
         """Return the current revision and, if the key exists, the newest value of a shared state's key."""
         listing = await self._etcd.get(keys.build_state_prefix(group, state) + key)
-        found: ValueFields = {"revision": listing.revision + self._get_offset()}
+        found: ValueReplyFields = {"revision": listing.revision + self._get_revision_offset()}
         if listing.entries:
             found["value"] = listing.entries[0].value
         return found
 
     def write(
-        self, connection: ControlConnection, local: LocalMember, fields: SetFields
-    ) -> Coroutine[None, None, WrittenFields | FailedFields]:
+        self, connection: ControlConnection, local: LocalMember, fields: SetStateFields
+    ) -> Coroutine[None, None, WriteSucceededFields | RequestFailedFields]:
         """Start an atomic, exactly-once write of keys, and return a coroutine for its result.
 
         Args:
@@ -248,29 +248,29 @@ class SharedStates:
         return self._write_with_retries(request_key, local, fields)
 
     async def _write_with_retries(
-        self, request_key: tuple[int, Json], local: LocalMember, fields: SetFields
-    ) -> WrittenFields | FailedFields:
+        self, request_key: tuple[int, Json], local: LocalMember, fields: SetStateFields
+    ) -> WriteSucceededFields | RequestFailedFields:
         deadline = self._read_clock() + WRITE_TIMEOUT_S
         try:
             if reason := await self._check_store_safety(accepts_unsafe=fields["unsafe"]):
-                return _build_failure("input", reason)
+                return _build_failure_reply("input", reason)
             while request_key in self._pending_writes:
                 self._pending_writes[request_key] = asyncio.current_task(), None
                 if (outcome := await self._attempt_write(request_key, local, fields, deadline)) is not None:
                     return outcome
-                await asyncio.sleep(FIRST_RETRY_S)
-            return _build_failure("etcd", "the member has not waited; nothing was written")
+                await asyncio.sleep(MIN_ETCD_RETRY_DELAY_S)
+            return _build_failure_reply("etcd", "the member has not waited; nothing was written")
         finally:
             self._pending_writes.pop(request_key, None)
 
     async def _attempt_write(
-        self, request_key: tuple[int, Json], local: LocalMember, fields: SetFields, deadline: float
-    ) -> WrittenFields | FailedFields | None:
+        self, request_key: tuple[int, Json], local: LocalMember, fields: SetStateFields, deadline: float
+    ) -> WriteSucceededFields | RequestFailedFields | None:
         """Try a write once and return its result, or None if nothing was written and a retry may succeed."""
         session, last_error = self._get_session(), self._get_last_error()
         only_deletes = all(value is None for value in fields["values"].values())
         if (last_error and not (only_deletes and is_database_full_error(last_error))) or self._read_clock() > deadline:
-            return _build_failure(
+            return _build_failure_reply(
                 "etcd", f"{last_error or session.last_error or 'etcd does not answer'}; nothing was written"
             )
         if session.lease is None or session.is_taking_over_lease:
@@ -278,23 +278,23 @@ class SharedStates:
         lease = session.lease.number
         operations, conditions = _build_transaction(local, fields, lease, session.token_offset)
         # Without this, late requests of the previous daemon could take effect (`core.peers.session`).
-        conditions.append(HasRevision(key=keys.build_daemon_key(lease), mod_revision=session.daemon_revision))
+        conditions.append(HasRevision(key=keys.build_daemon_key(lease), mod_revision=session.daemon_key_revision))
         result = await self._write_with_slot(request_key, operations, conditions, lease, deadline)
         if (
             only_deletes
             and isinstance(result.error, StoreFullError)
-            and not (result.is_uncertain or self._slots.unresolved_slots)
+            and not (result.is_uncertain or self._write_slots.unresolved_slots)
         ):
             result = await self._delete_without_slot(operations, conditions)
         if result.error is not None:
             return _convert_store_error(result.error, is_uncertain=result.is_uncertain)
         if result.revision:
-            self.changes_by_group[local.group] += 1
-            return {"revision": result.revision + self._get_offset()}
+            self.change_count_by_group[local.group] += 1
+            return {"revision": result.revision + self._get_revision_offset()}
         if result.slot is not None and result.slot.is_lost(await self._fetch_entry(result.slot.key)):
-            self._slots = self._slots.discard_free_slots()
+            self._write_slots = self._write_slots.discard_free_slots()
             return None
-        return await self._explain_refusal(local, fields, lease, deadline)
+        return await self._explain_failed_write_condition(local, fields, lease, deadline)
 
     async def _write_with_slot(
         self,
@@ -306,15 +306,17 @@ class SharedStates:
     ) -> _WriteAttemptResult:
         """Write to etcd exactly once, using a slot key that shows whether a request took effect."""
         try:
-            slot = await self._acquire_slot(lease)
+            slot = await self._acquire_write_slot(lease)
         except StoreError as error:
             return _WriteAttemptResult(error=error)
         writing = WriteInFlight(operations=tuple(operations), conditions=tuple(conditions), slot=slot, lease=lease)
         self._pending_writes[request_key] = asyncio.current_task(), slot
-        found, failure = await self._send_until_settled(writing, deadline)
+        found, failure = await self._send_until_outcome_known(writing, deadline)
         self._pending_writes[request_key] = asyncio.current_task(), None
         is_uncertain = isinstance(found, WriteInFlight) and found.has_unanswered_request
-        self._slots = self._slots.abandon(found.slot) if is_uncertain else self._slots.release(found.slot)
+        self._write_slots = (
+            self._write_slots.abandon(found.slot) if is_uncertain else self._write_slots.release(found.slot)
+        )
         revision = found.revision if isinstance(found, WriteResult) else 0
         return _WriteAttemptResult(revision=revision, error=failure, is_uncertain=is_uncertain, slot=found.slot)
 
@@ -338,23 +340,25 @@ class SharedStates:
     async def _fetch_entry(self, key: str) -> KeyValue | None:
         return next(iter((await self._etcd.get(key)).entries), None)
 
-    async def _acquire_slot(self, lease: int) -> WriteSlot:
+    async def _acquire_write_slot(self, lease: int) -> WriteSlot:
         """Return a free write slot, after closing the slots of all writes whose outcome is unknown."""
-        if self._slots.lease != lease:
-            self._slots = WriteSlotPool(prefix=keys.build_slot_prefix(lease, os.urandom(8).hex()), lease=lease)
-        while self._slots.unresolved_slots:
-            slots, operations = self._slots.plan_closing()
+        if self._write_slots.lease != lease:
+            self._write_slots = WriteSlotPool(
+                prefix=keys.build_write_slot_prefix(lease, os.urandom(8).hex()), lease=lease
+            )
+        while self._write_slots.unresolved_slots:
+            slots, operations = self._write_slots.plan_unresolved_slot_deletion()
             await self._etcd.transact(operations)
-            self._slots = self._slots.forget_closed(slots)
-        self._slots, slot = self._slots.acquire()
+            self._write_slots = self._write_slots.forget_deleted_slots(slots)
+        self._write_slots, slot = self._write_slots.acquire()
         if slot.revision:
             return slot
         created = await self._etcd.transact([Put(key=slot.key, value="", lease=lease)])
         return replace(slot, revision=created.revision)
 
-    async def _explain_refusal(
-        self, local: LocalMember, fields: SetFields, lease: int, deadline: float
-    ) -> FailedFields | None:
+    async def _explain_failed_write_condition(
+        self, local: LocalMember, fields: SetStateFields, lease: int, deadline: float
+    ) -> RequestFailedFields | None:
         """Return the failure that says which of a member's write conditions does not hold.
 
         Return None if it was one of the daemon's own conditions that failed.
@@ -363,29 +367,29 @@ class SharedStates:
             leading = (
                 await self._etcd.get(keys.build_candidate_key(local.group, lease, local.peer.identifier))
             ).entries
-            if not leading or leading[0].mod_revision != to_revision(token, self._get_offset()):
-                return _build_failure("not_leader", f"the term {token} is over")
+            if not leading or leading[0].mod_revision != to_etcd_revision(token, self._get_revision_offset()):
+                return _build_failure_reply("not_leader", f"the term {token} is over")
         if await self._is_restoring():
             return await self._await_restore(deadline)
         if fields["revisions"]:
-            return _build_failure("changed", f"{', '.join(fields['revisions'])}: another member was faster")
+            return _build_failure_reply("changed", f"{', '.join(fields['revisions'])}: another member was faster")
         return None
 
     async def _is_restoring(self) -> bool:
         return bool((await self._etcd.get(keys.RESTORING_KEY)).entries)
 
-    async def _await_restore(self, deadline: float) -> FailedFields | None:
+    async def _await_restore(self, deadline: float) -> RequestFailedFields | None:
         """Wait for the end of a restore that blocks a write, and return a failure if it takes too long.
 
         Return None if the restore is over, so that the write can be retried.
         """
-        while self._read_clock() < deadline - MAX_RETRY_S:
-            await asyncio.sleep(FIRST_RETRY_S)
+        while self._read_clock() < deadline - MAX_ETCD_RETRY_DELAY_S:
+            await asyncio.sleep(MIN_ETCD_RETRY_DELAY_S)
             if not await self._is_restoring():
                 return None
-        return _build_failure("etcd", "a backup is being restored; nothing was written")
+        return _build_failure_reply("etcd", "a backup is being restored; nothing was written")
 
-    async def _send_until_settled(
+    async def _send_until_outcome_known(
         self, writing: WriteInFlight, deadline: float
     ) -> tuple[WriteInFlight | WriteResult, StoreError | None]:
         """Repeat a write's requests until its outcome is known or the deadline has passed.
@@ -393,10 +397,10 @@ class SharedStates:
         Returns:
             The write or its outcome, and the reason why etcd refuses it, or does not answer.
         """
-        delay_s, reason = FIRST_RETRY_S, None
+        delay_s, reason = MIN_ETCD_RETRY_DELAY_S, None
         while True:
             try:
-                found = await self._send_next_request(writing)
+                found = await self._send_next_write_request(writing)
             except StoreFullError as error:
                 # etcd may have made the change nevertheless (`quotaApplierV3` in its server/etcdserver/apply.go).
                 if reason is not None:
@@ -407,7 +411,7 @@ class SharedStates:
                 if self._get_last_error() or self._read_clock() > deadline:
                     return writing, reason or error
                 await asyncio.sleep(delay_s)
-                delay_s = grow_delay(delay_s, max_s=MAX_RETRY_S)
+                delay_s = grow_delay(delay_s, max_s=MAX_ETCD_RETRY_DELAY_S)
             except StoreError as error:
                 return writing, error
             else:
@@ -418,7 +422,7 @@ class SharedStates:
                     return found, None if found.revision else reason
                 writing = found
 
-    async def _send_next_request(self, writing: WriteInFlight) -> WriteInFlight | WriteResult | None:
+    async def _send_next_write_request(self, writing: WriteInFlight) -> WriteInFlight | WriteResult | None:
         """Send the next etcd request of a write, and return the write's new state or its result.
 
         Return None if the outcome stays unknown.
@@ -432,13 +436,13 @@ class SharedStates:
         return asyncio.get_running_loop().time()
 
 
-def _refuse_changes(connection: ControlConnection, fields: FollowFields) -> None:
+def _refuse_outdated_change_feed(connection: ControlConnection, fields: SubscribeStateFields) -> None:
     reason = f"the changes since {fields['since']} are not kept any more: they are from before a restore or a loss"
-    connection.send({"failed": {"id": fields["id"], **_build_failure("gone", reason)}})
+    connection.send({"failed": {"id": fields["id"], **_build_failure_reply("gone", reason)}})
 
 
 def _build_transaction(
-    local: LocalMember, fields: SetFields, lease: int, offset: int
+    local: LocalMember, fields: SetStateFields, lease: int, offset: int
 ) -> tuple[list[Operation], list[Condition]]:
     """Return the etcd operations and conditions for a member's write to a shared state."""
     prefix = keys.build_state_prefix(local.group, fields["state"])
@@ -447,27 +451,27 @@ def _build_transaction(
         for key, value in fields["values"].items()
     ]
     conditions: list[Condition] = [
-        HasRevision(key=prefix + key, mod_revision=revision and to_revision(revision, offset))
+        HasRevision(key=prefix + key, mod_revision=revision and to_etcd_revision(revision, offset))
         for key, revision in fields["revisions"].items()
     ]
     conditions.append(HasRevision(key=keys.RESTORING_KEY, mod_revision=0))
     if (token := fields["token"]) is not None:
         candidate = keys.build_candidate_key(local.group, lease, local.peer.identifier)
-        conditions.append(HasRevision(key=candidate, mod_revision=to_revision(token, offset)))
+        conditions.append(HasRevision(key=candidate, mod_revision=to_etcd_revision(token, offset)))
     return operations, conditions
 
 
-def _convert_store_error(error: StoreError, *, is_uncertain: bool) -> FailedFields | None:
+def _convert_store_error(error: StoreError, *, is_uncertain: bool) -> RequestFailedFields | None:
     """Convert an etcd error to the failure reply for a write, or return None to retry.
 
     None means that nothing was written, and that the next attempt may succeed.
     """
     if is_uncertain:
-        return _build_failure("etcd", f"{error}; the value may have been written or not")
+        return _build_failure_reply("etcd", f"{error}; the value may have been written or not")
     if isinstance(error, StoreDeniedError):
-        return _build_failure("input", f"{error}; nothing was written")
-    return _build_failure("etcd", f"{error}; nothing was written") if isinstance(error, StoreFullError) else None
+        return _build_failure_reply("input", f"{error}; nothing was written")
+    return _build_failure_reply("etcd", f"{error}; nothing was written") if isinstance(error, StoreFullError) else None
 
 
-def _build_failure(kind: FailureKind, reason: str) -> FailedFields:
+def _build_failure_reply(kind: FailureKind, reason: str) -> RequestFailedFields:
     return {"kind": kind, "reason": reason}

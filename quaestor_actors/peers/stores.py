@@ -15,15 +15,15 @@ from ipaddress import ip_address
 from pathlib import Path
 
 from quaestor_actors.adapters.records import store_access, store_file
-from quaestor_actors.adapters.records.store_file import ClusterHost, ClusterStores
-from quaestor_actors.core.location import UNIX_SCHEME, Location, join_address
+from quaestor_actors.adapters.records.store_file import ClusterEtcdSettings, ClusterHost
+from quaestor_actors.core.location import UNIX_SOCKET_PREFIX, Location, join_address
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.peers.join_request import Address, EtcdHostAddresses, JoinRequest, UnusableMessageError
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.errors import OperationError
 from quaestor_actors.peers import own_etcd
 
-_COPY_LOCK = threading.Lock()
+_CLUSTER_FILES_COPY_LOCK = threading.Lock()
 """The lock held while a cluster's files are copied.
 
 Several members may join at the same time, each on its own thread.
@@ -31,7 +31,7 @@ Several members may join at the same time, each on its own thread.
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class ChosenStore:
+class ChosenEtcd:
     """The etcd that was chosen for a group. Equal instances share a session."""
 
     spec: StoreSpec
@@ -42,13 +42,13 @@ class ChosenStore:
     hosts: EtcdHostAddresses | None = None
     cookie_file: str = ""
     """The path of the cookie that secures messages between hosts, or "" if they send none."""
-    is_managed: bool = False
+    is_run_by_cluster: bool = False
     """Whether the members' cluster has started this etcd, with settings that lose no data."""
     cluster: Path | None = None
     """The runtime directory of the cluster that configures this etcd, or None if no cluster does."""
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, ChosenStore) and self._identity == other._identity
+        return isinstance(other, ChosenEtcd) and self._identity == other._identity
 
     def __hash__(self) -> int:
         return hash(self._identity)
@@ -58,15 +58,19 @@ class ChosenStore:
         # The etcd of a cluster stays the same, whatever its addresses and credentials become.
         return (self.cluster, self.spec.lease_ttl_s) if self.cluster else (self.spec, self.is_own, self.this)
 
-    def is_shared_with(self, other: ChosenStore) -> bool:
+    def is_same_etcd_as(self, other: ChosenEtcd) -> bool:
         """Return whether both seem to be the same etcd, so that members of one group may use either."""
-        if self.hosts is not None and other.hosts is not None and self.hosts.names == other.hosts.names:
+        if (
+            self.hosts is not None
+            and other.hosts is not None
+            and self.hosts.address_strings == other.hosts.address_strings
+        ):
             # This machine stands for several hosts.
             return True
         return (self.is_own, self.this) == (other.is_own, other.this)
 
     @property
-    def is_kept(self) -> bool:
+    def is_run_by_daemon(self) -> bool:
         """Whether the peers daemon runs this etcd, alone or together with other hosts."""
         return self.is_own or self.this is not None
 
@@ -78,7 +82,7 @@ class ChosenStore:
     @property
     def other_host_addresses(self) -> frozenset[str]:
         """The addresses of the other hosts of a multi-host etcd."""
-        return frozenset() if self.hosts is None else self.hosts.names - {self.address}
+        return frozenset() if self.hosts is None else self.hosts.address_strings - {self.address}
 
     @property
     def name(self) -> str:
@@ -90,7 +94,7 @@ class ChosenStore:
         return ", ".join(join_address(host, port) for host, port in self.spec.endpoints)
 
 
-def choose_store(request: JoinRequest) -> ChosenStore:
+def choose_store(request: JoinRequest) -> ChosenEtcd:
     """Return the etcd that a joining member's group is to use.
 
     Raises:
@@ -98,29 +102,29 @@ def choose_store(request: JoinRequest) -> ChosenStore:
     """
     if request.hosts is not None and request.hosts.own_address is not None:
         this = request.hosts.own_address
-        spec = replace(build_shared_etcd_spec(this), lease_ttl_s=request.lease_s)
-        return ChosenStore(spec, is_own=False, this=this, hosts=request.hosts, cookie_file=request.cookie_file)
+        spec = replace(build_multi_host_etcd_spec(this), lease_ttl_s=request.lease_s)
+        return ChosenEtcd(spec, is_own=False, this=this, hosts=request.hosts, cookie_file=request.cookie_file)
     found = request.store or _find_cluster_store(request.environment_tag)
     if found is None:
-        return ChosenStore(replace(own_etcd.OWN_ETCD_SPEC, lease_ttl_s=request.lease_s), is_own=True)
+        return ChosenEtcd(replace(own_etcd.OWN_ETCD_SPEC, lease_ttl_s=request.lease_s), is_own=True)
     if found.user is not None and found.password_file is None:
         raise UnusableMessageError(
             f"etcd's user {found.user} needs a password: name its file in storePasswordFile of the cluster's "
             "configuration, or in etcd.password_file of this service"
         )
-    _check_names(found)
-    cluster = _try_read_cluster(request.environment_tag)
+    _validate_endpoints_and_paths(found)
+    cluster = _try_read_cluster_stores(request.environment_tag)
     host = None if cluster is None else cluster.host
-    return ChosenStore(
+    return ChosenEtcd(
         replace(found, lease_ttl_s=request.lease_s),
         is_own=False,
         cookie_file=request.cookie_file or ("" if host is None else host.cookie_file),
-        is_managed=cluster is not None and request.store is None and cluster.keeps_etcd,
-        cluster=_find_directory(request.environment_tag) if request.store is None else None,
+        is_run_by_cluster=cluster is not None and request.store is None and cluster.has_managed_etcd,
+        cluster=_find_runtime_directory(request.environment_tag) if request.store is None else None,
     )
 
 
-def fetch_cluster(request: JoinRequest) -> None:
+def update_cluster_files_copy(request: JoinRequest) -> None:
     """Update the local copy of a cluster's files if the member's cluster belongs to another user.
 
     This may wait for the launcher, so the event loop must not call it.
@@ -128,28 +132,32 @@ def fetch_cluster(request: JoinRequest) -> None:
     Raises:
         UnusableMessageError: the member needs the cluster's etcd, and there is not even an earlier copy.
     """
-    directory = _find_directory(request.environment_tag)
+    directory = _find_runtime_directory(request.environment_tag)
     if directory is None or not _is_owned_by_other_user(directory):
         return
     try:
-        with _COPY_LOCK:
-            store_access.update_copied_files(directory)
+        with _CLUSTER_FILES_COPY_LOCK:
+            store_access.update_etcd_access_files(directory)
     except OperationError as error:
-        if request.store is None and request.hosts is None and _try_read_cluster(request.environment_tag) is None:
-            raise _explain_unknown_etcd(f"this user cannot read {directory}, and {error}") from error
+        if (
+            request.store is None
+            and request.hosts is None
+            and _try_read_cluster_stores(request.environment_tag) is None
+        ):
+            raise _build_unknown_etcd_error(f"this user cannot read {directory}, and {error}") from error
         # Members keep running while their launcher is down.
         logging.getLogger("daemon").debug("the copy of %s stays as it is: %s", directory, error)
 
 
-def build_shared_etcd_spec(this: Address) -> StoreSpec:
+def build_multi_host_etcd_spec(this: Address) -> StoreSpec:
     """Return the connection settings of this host's member of a multi-host etcd.
 
     Its socket is in the daemon's directory.
     """
-    return StoreSpec(endpoints=((f"{UNIX_SCHEME}localhost:{this[1]}", 0),))
+    return StoreSpec(endpoints=((f"{UNIX_SOCKET_PREFIX}localhost:{this[1]}", 0),))
 
 
-def with_this_host(hosts: EtcdHostAddresses) -> EtcdHostAddresses:
+def with_own_address(hosts: EtcdHostAddresses) -> EtcdHostAddresses:
     """Return a copy of the etcd hosts in which this machine's own address is identified.
 
     This may wait for a DNS server, so the event loop must not call it.
@@ -189,7 +197,7 @@ def _resolve_local_only_address(host: str) -> str:
         found = [str(each[4][0]) for each in socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM)]
     except (OSError, UnicodeError):
         return ""
-    return found[0] if all(map(_is_local_only, found)) else ""
+    return found[0] if all(map(_is_loopback_or_unspecified, found)) else ""
 
 
 def _is_this_machine(host: str) -> bool:
@@ -207,13 +215,13 @@ def _is_this_machine(host: str) -> bool:
 
 def find_cluster_host(environment_tag: str) -> ClusterHost | None:
     """Return this machine's entry in a member's multi-host cluster, or None if it is in no such cluster."""
-    cluster = _try_read_cluster(environment_tag)
+    cluster = _try_read_cluster_stores(environment_tag)
     return None if cluster is None else cluster.host
 
 
 def list_services_to_register(request: JoinRequest) -> tuple[Location, ...]:
     """Return those services of a joining member that its cluster agent does not register already."""
-    cluster = _try_read_cluster(request.environment_tag)
+    cluster = _try_read_cluster_stores(request.environment_tag)
     agent = MemberName.parse(parse_member_name(request.environment_tag)).agent
     registered = frozenset() if cluster is None else cluster.services.get(agent, frozenset())
     return tuple(each for each in request.services if each.service_name not in registered)
@@ -228,7 +236,7 @@ def parse_member_name(environment_tag: str) -> str:
     return parts[1] if len(parts) == 4 else ""  # noqa: PLR2004 - the format of environment tags
 
 
-def _check_names(spec: StoreSpec) -> None:
+def _validate_endpoints_and_paths(spec: StoreSpec) -> None:
     """Raise an error if an etcd endpoint is malformed, or if a TLS or password path is not absolute.
 
     Such names would mean something else to the daemon, or nothing.
@@ -245,9 +253,9 @@ def _check_names(spec: StoreSpec) -> None:
 def _find_cluster_store(environment_tag: str) -> StoreSpec | None:
     """Return the etcd of the cluster that supervises a process, or None without a cluster or an etcd."""
     try:
-        cluster = _read_cluster(environment_tag)
+        cluster = _read_cluster_stores(environment_tag)
     except OSError as error:
-        raise _explain_unknown_etcd(f"{error.filename}: {error.strerror}") from error
+        raise _build_unknown_etcd_error(f"{error.filename}: {error.strerror}") from error
     if cluster is None:
         return None
     if not cluster.stores and cluster.has_other_hosts:
@@ -258,42 +266,42 @@ def _find_cluster_store(environment_tag: str) -> StoreSpec | None:
     return next(iter(cluster.stores), None)
 
 
-def _explain_unknown_etcd(reason: str) -> UnusableMessageError:
+def _build_unknown_etcd_error(reason: str) -> UnusableMessageError:
     return UnusableMessageError(
         f"the etcd of this service's cluster is unknown ({reason}): name it in `etcd`, or in QUAESTOR_ETCD"
     )
 
 
-def _try_read_cluster(environment_tag: str) -> ClusterStores | None:
+def _try_read_cluster_stores(environment_tag: str) -> ClusterEtcdSettings | None:
     """Return the store settings of a member's cluster, or None if they cannot be read.
 
     That is no error, because the member may name its own etcd.
     """
     try:
-        return _read_cluster(environment_tag)
+        return _read_cluster_stores(environment_tag)
     except OSError:
         return None
 
 
-def _read_cluster(environment_tag: str) -> ClusterStores | None:
+def _read_cluster_stores(environment_tag: str) -> ClusterEtcdSettings | None:
     """Return the store settings of the cluster that a member's environment tag names.
 
     Raises:
         OSError: its file cannot be read, for example because it belongs to another user.
     """
-    if (directory := _find_directory(environment_tag)) is None:
+    if (directory := _find_runtime_directory(environment_tag)) is None:
         return None
     try:
         return store_file.read_stores(directory)
     except PermissionError:
         if copy := store_file.read_stores(
-            store_access.build_copy_directory_path(directory), cookie_name=store_file.IDENTITY_NAME
+            store_access.build_copy_directory_path(directory), cookie_name=store_file.IDENTITY_FILE_NAME
         ):
             return copy
         raise
 
 
-def _find_directory(environment_tag: str) -> Path | None:
+def _find_runtime_directory(environment_tag: str) -> Path | None:
     """Return the runtime directory of the cluster that a member's environment tag names."""
     path, found, _ = environment_tag.partition("/agents/")
     return Path(path) if found else None
@@ -307,7 +315,7 @@ def _is_owned_by_other_user(directory: Path) -> bool:
     return False
 
 
-def find_advertised_address(request: JoinRequest, store: ChosenStore) -> str:
+def find_advertised_address(request: JoinRequest, store: ChosenEtcd) -> str:
     """Return the address at which group members on other hosts reach this machine.
 
     This may wait for a DNS server, so the event loop must not call it.
@@ -320,7 +328,7 @@ def find_advertised_address(request: JoinRequest, store: ChosenStore) -> str:
         return request.host
     found = [each for endpoint in store.spec.endpoints if (each := _find_source_address(*endpoint))]
     # Each machine may have a member of etcd, so that some endpoints are `localhost`.
-    if routable_address := next((each for each in found if not _is_local_only(each)), ""):
+    if routable_address := next((each for each in found if not _is_loopback_or_unspecified(each)), ""):
         return routable_address
     if request.host and _is_this_machine(request.host):
         return request.host
@@ -340,7 +348,7 @@ def _find_source_address(host: str, port: int) -> str:
         return ""
 
 
-def _is_local_only(address: str) -> bool:
+def _is_loopback_or_unspecified(address: str) -> bool:
     """Return whether an IP address is loopback or unspecified, and so useless to other machines."""
     found = ip_address(address.partition("%")[0])
     return found.is_loopback or found.is_unspecified

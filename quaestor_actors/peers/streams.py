@@ -16,7 +16,7 @@ import grpc
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
 
 if TYPE_CHECKING:
-    from quaestor_actors.peers.link_protocol import AnswerFrame, GreetingFrame, QuestionFrame, QuestionName
+    from quaestor_actors.peers.link_protocol import GreetingFrame, LinkRequestName, RequestFrame, ResponseFrame
     from quaestor_actors.util.json_types import JsonObject
 
 MAX_UNSENT_BYTES = 16_000_000
@@ -30,14 +30,14 @@ _CERTIFICATE_ERRORS = ("CERTIFICATE_VERIFY_FAILED", "CERTIFICATE_REQUIRED", "UNK
 """The words in BoringSSL's errors about a certificate from another CA."""
 
 
-class UnreachableError(Exception):
+class HostUnreachableError(Exception):
     """Another host does not answer a request, although it may have executed it.
 
     The message says why.
     """
 
 
-class ForeignCookieError(UnreachableError):
+class ForeignCookieError(HostUnreachableError):
     """The other host has a different cookie, so the request was not sent."""
 
 
@@ -51,7 +51,7 @@ class StreamMessageWriter:
         self._unsent_messages: asyncio.Queue[bytes] = asyncio.Queue()
         self.task = asyncio.create_task(self._write_queued_messages())
 
-    def send(self, message: GreetingFrame | QuestionFrame | AnswerFrame) -> None:
+    def send(self, message: GreetingFrame | RequestFrame | ResponseFrame) -> None:
         """Queue a message to be written to the stream."""
         data = json.dumps(message, separators=(",", ":")).encode()
         self.unsent_bytes += len(data)
@@ -83,35 +83,35 @@ class HostStream:
         self._clock_offset_s = 0.0
         """The seconds by which the other host's clock is ahead of this one, or slightly less than that."""
         self._writer: asyncio.Future[StreamMessageWriter] = asyncio.get_running_loop().create_future()
-        self._pending_answers: dict[int, asyncio.Future[JsonObject]] = {}
-        self._last_question_number = 0
+        self._pending_responses: dict[int, asyncio.Future[JsonObject]] = {}
+        self._last_request_number = 0
         self._task = asyncio.create_task(self._run_stream(method))
 
-    async def ask(self, name: QuestionName, message: Mapping[str, object], *, timeout_s: float) -> JsonObject:
+    async def ask(self, name: LinkRequestName, message: Mapping[str, object], *, timeout_s: float) -> JsonObject:
         """Send a request with its deadline to the other host, and return the response.
 
         Raises:
             ForeignCookieError: the host has another cookie.
-            UnreachableError: it does not answer.
+            HostUnreachableError: it does not answer.
         """
         until = read_boot_clock() + timeout_s
         writer = await asyncio.shield(self._writer)
         if writer.unsent_bytes > MAX_UNSENT_BYTES:
-            raise UnreachableError(f"{self._address} does not read what it is sent")
-        self._last_question_number += 1
-        number, answer = self._last_question_number, asyncio.get_running_loop().create_future()
-        self._pending_answers[number] = answer
+            raise HostUnreachableError(f"{self._address} does not read what it is sent")
+        self._last_request_number += 1
+        number, answer = self._last_request_number, asyncio.get_running_loop().create_future()
+        self._pending_responses[number] = answer
         writer.send({"number": number, "name": name, "message": message, "until": until + self._clock_offset_s})
         try:
             found: JsonObject = await answer
             return found
         finally:
-            del self._pending_answers[number]
+            del self._pending_responses[number]
 
     async def _run_stream(self, method: str) -> None:
-        closing_error: Exception = UnreachableError(f"{self._address} has ended")
+        closing_error: Exception = HostUnreachableError(f"{self._address} has ended")
         try:
-            await self._read_answers(self._channel.stream_stream(method)())
+            await self._read_responses(self._channel.stream_stream(method)())
         except grpc.aio.AioRpcError as error:
             details = (error.details() or "").upper()
             if any(word in details for word in _CERTIFICATE_ERRORS):
@@ -119,12 +119,12 @@ class HostStream:
                     f"{self._address} has another cookie: all hosts need the same cookie_file"
                 )
             else:
-                closing_error = UnreachableError(f"{self._address} does not answer: {error.code().name.lower()}")
-        except UnreachableError as error:
+                closing_error = HostUnreachableError(f"{self._address} does not answer: {error.code().name.lower()}")
+        except HostUnreachableError as error:
             closing_error = error
         finally:
             self.is_closed = True
-            awaited: list[asyncio.Future[Any]] = [self._writer, *self._pending_answers.values()]
+            awaited: list[asyncio.Future[Any]] = [self._writer, *self._pending_responses.values()]
             for each in awaited:
                 if not each.done():
                     each.set_exception(closing_error)
@@ -132,18 +132,18 @@ class HostStream:
                 self._writer.result().task.cancel()
             await self._channel.close()
 
-    async def _read_answers(self, stream: Any) -> None:
+    async def _read_responses(self, stream: Any) -> None:
         """Read the greeting, and then pass each response to its waiting request until the stream ends."""
         begun_at = read_boot_clock()
         greeting = await stream.read()
         now = read_boot_clock()
         if now > begun_at + MAX_GREETING_DELAY_S:
-            raise UnreachableError(f"{self._address} was too slow")
+            raise HostUnreachableError(f"{self._address} was too slow")
         self._clock_offset_s = 0.0 if greeting is grpc.aio.EOF else json.loads(greeting)["clock"] - now
         self._writer.set_result(StreamMessageWriter(stream.write))
         while (data := await stream.read()) is not grpc.aio.EOF:
-            found: AnswerFrame = json.loads(data)
-            answer = self._pending_answers.get(found["number"])
+            found: ResponseFrame = json.loads(data)
+            answer = self._pending_responses.get(found["number"])
             if answer is not None and not answer.done():
                 answer.set_result(found["answer"])
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-FIRST_DESCRIPTOR = 1_000_000
+FIRST_FAKE_TIMER_FD = 1_000_000
 """The first descriptor number of fake timers. No open file has such a number."""
 
 
@@ -72,7 +72,7 @@ class FakeClock:
 
     def timer(self) -> FakeTimer:
         """Return a new timer that is not set."""
-        self._timers.append(FakeTimer(self, FIRST_DESCRIPTOR + len(self._timers)))
+        self._timers.append(FakeTimer(self, FIRST_FAKE_TIMER_FD + len(self._timers)))
         return self._timers[-1]
 
     @property

@@ -16,10 +16,10 @@ from typing import Generic, TypeVar
 
 from quaestor_actors.core.member.state import Health
 
-Key = TypeVar("Key", bound=Hashable)
+MemberKeyT = TypeVar("MemberKeyT", bound=Hashable)
 
 
-class FakeProbe(Generic[Key]):
+class FakeProbe(Generic[MemberKeyT]):
     """A fake health probe that reports each change of its members' health, like the real probes.
 
     It reports the first result for a member, and then each one that differs from the last. The results come from
@@ -29,8 +29,8 @@ class FakeProbe(Generic[Key]):
     def __init__(
         self,
         *,
-        on_report: Callable[[Key, Health, str], None],
-        by_default: Callable[[Key], Health | None] = lambda _key: Health.SERVING,
+        on_report: Callable[[MemberKeyT, Health, str], None],
+        by_default: Callable[[MemberKeyT], Health | None] = lambda _key: Health.SERVING,
     ) -> None:
         """Create a probe that watches no members yet.
 
@@ -39,21 +39,21 @@ class FakeProbe(Generic[Key]):
             by_default: Returns the result for members without an `answer`; None: the member does not answer.
         """
         self._on_report = on_report
-        self._by_default = by_default
-        self._answers: dict[Key, deque[Health | None]] = {}
-        self._last_health: dict[Key, Health | None] = {}
+        self._get_default_health = by_default
+        self._scripted_results: dict[MemberKeyT, deque[Health | None]] = {}
+        self._last_health: dict[MemberKeyT, Health | None] = {}
 
     @property
-    def watched(self) -> frozenset[Key]:
+    def watched(self) -> frozenset[MemberKeyT]:
         """The keys of the members that the probe watches."""
         return frozenset(self._last_health)
 
-    def add(self, key: Key, _target: object = None) -> None:
+    def add(self, key: MemberKeyT, _target: object = None) -> None:
         """Start watching a member and check it at once, forgetting any previous health."""
         self._last_health[key] = None
         self._check_member(key)
 
-    def remove(self, key: Key) -> None:
+    def remove(self, key: MemberKeyT) -> None:
         """Stop watching a member. This has no effect if it is not watched."""
         self._last_health.pop(key, None)
 
@@ -63,16 +63,16 @@ class FakeProbe(Generic[Key]):
 
     # For the test
 
-    def answer(self, key: Key, *healths: Health | None) -> None:
+    def answer(self, key: MemberKeyT, *healths: Health | None) -> None:
         """Set the results of a member's next health checks, in order. The last result repeats.
 
         With several results, the member flaps. None stands for a check without a result. A call without results
         restores the default.
         """
         if healths:
-            self._answers[key] = deque(healths)
+            self._scripted_results[key] = deque(healths)
         else:
-            self._answers.pop(key, None)
+            self._scripted_results.pop(key, None)
 
     def check(self) -> None:
         """Check every watched member once."""
@@ -81,15 +81,15 @@ class FakeProbe(Generic[Key]):
             if key in self._last_health:
                 self._check_member(key)
 
-    def _check_member(self, key: Key) -> None:
+    def _check_member(self, key: MemberKeyT) -> None:
         health = self._pop_next_result(key)
         if health is None or health is self._last_health[key]:
             return
         self._last_health[key] = health
         self._on_report(key, health, f"the test says {health.value}")
 
-    def _pop_next_result(self, key: Key) -> Health | None:
-        answers = self._answers.get(key)
+    def _pop_next_result(self, key: MemberKeyT) -> Health | None:
+        answers = self._scripted_results.get(key)
         if answers is None:
-            return self._by_default(key)
+            return self._get_default_health(key)
         return answers.popleft() if len(answers) > 1 else answers[0]

@@ -31,13 +31,13 @@ from quaestor_actors.errors import SpawnError
 from quaestor_actors.testing.clock import FakeClock
 from quaestor_actors.util.ports import PortHolder
 
-FIRST_DESCRIPTOR = 2_000_000
+FIRST_FAKE_PIDFD = 2_000_000
 """The first descriptor number of fake processes. No open file has such a number."""
 FIRST_PID = 100
 FIRST_FREE_PORT = 40_000
-TICKS_PER_S = 100
-NO_EXIT_STATUS = "ended; exit status unknown, as an earlier supervisor had started it"
-HIDDEN_HOLDER = PortHolder(pid=None, description="a process of another user")
+CLOCK_TICKS_PER_S = 100
+UNKNOWN_EXIT_STATUS_REASON = "ended; exit status unknown, as an earlier supervisor had started it"
+OTHER_USER_PORT_HOLDER = PortHolder(pid=None, description="a process of another user")
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -102,10 +102,10 @@ class FakeProcesses:
         """
         self._clock = clock or FakeClock()
         self._processes_by_pid: dict[int, FakeProcess] = {}
-        self._descriptors: dict[int, FakeProcess] = {}
+        self._processes_by_pidfd: dict[int, FakeProcess] = {}
         self._last_pid = FIRST_PID - 1
-        self._last_ticks = 0
-        self._last_descriptor = FIRST_DESCRIPTOR - 1
+        self._last_start_ticks = 0
+        self._last_descriptor = FIRST_FAKE_PIDFD - 1
         self._last_port = FIRST_FREE_PORT - 1
         self.next_pid: int | None = None
         """The pid to give the next process if it is free, for testing the reuse of pids."""
@@ -131,7 +131,7 @@ class FakeProcesses:
     @property
     def open_descriptors(self) -> frozenset[int]:
         """The fake pidfds that are currently open."""
-        return frozenset(self._descriptors)
+        return frozenset(self._processes_by_pidfd)
 
     def process(self, pid: int) -> FakeProcess:
         """Return the process that has this pid now, dead or alive.
@@ -143,7 +143,7 @@ class FakeProcesses:
 
     def is_readable(self, pidfd: int) -> bool:
         """Return whether the process of a descriptor has ended; False if the descriptor is closed."""
-        process = self._descriptors.get(pidfd)
+        process = self._processes_by_pidfd.get(pidfd)
         return process is not None and not process.is_alive
 
     # Actions of the test
@@ -211,7 +211,7 @@ class FakeProcesses:
     def close(self, *descriptors: int) -> None:
         """Close fake pidfds, as the kernel does when their owner ends. Unknown ones are ignored."""
         for descriptor in descriptors:
-            self._descriptors.pop(descriptor, None)
+            self._processes_by_pidfd.pop(descriptor, None)
 
     def disown(self, prefix: str) -> None:
         """Simulate the exit of the parent of all members with a tag prefix, so that another process reaps them."""
@@ -295,7 +295,7 @@ class FakeProcesses:
             if not process.is_child:
                 if self.start_ticks(process.pid) is None:
                     self.signal_group(watched, signal.SIGKILL)
-                return ProcessExit(reason=NO_EXIT_STATUS, is_normal=False)
+                return ProcessExit(reason=UNKNOWN_EXIT_STATUS_REASON, is_normal=False)
             self.signal_group(watched, signal.SIGKILL)
             del self._processes_by_pid[process.pid]
             return process.ending or ProcessExit(reason="ended", is_normal=False)
@@ -309,23 +309,25 @@ class FakeProcesses:
             OSError: It is already closed.
         """
         self._get_process(watched)
-        del self._descriptors[watched.pidfd]
+        del self._processes_by_pidfd[watched.pidfd]
 
     def find_tagged(self, prefix: str) -> dict[ProcessId, str]:
         """Return every live member whose tag has this prefix, with the rest of the tag."""
-        members = [each for each in self._list_tagged(prefix) if not each.is_forked]
+        members = [each for each in self._list_tagged_group_leaders(prefix) if not each.is_forked]
         return {each.id: each.tag.removeprefix(prefix) for each in members}
 
     def find_remains(self, prefix: str) -> dict[ProcessId, str]:
         """Return the live children of members with this tag prefix that have left their process groups."""
-        return {each.id: each.tag.removeprefix(prefix) for each in self._list_tagged(prefix) if each.is_forked}
+        return {
+            each.id: each.tag.removeprefix(prefix) for each in self._list_tagged_group_leaders(prefix) if each.is_forked
+        }
 
     def is_tagged(self, process: ProcessId, prefix: str) -> bool:
         """Return whether a process leads a session and has an environment tag with this prefix.
 
         That includes processes that a member has started.
         """
-        return any(found.id == process for found in self._list_tagged(prefix))
+        return any(found.id == process for found in self._list_tagged_group_leaders(prefix))
 
     def is_stopped(self, pid: int) -> bool:
         """Return whether a live process is suspended and reacts only to SIGKILL and SIGCONT."""
@@ -358,7 +360,7 @@ class FakeProcesses:
         """Return the process that listens on a port."""
         process = self.listener(port)
         if process is None or process.is_hidden:
-            return HIDDEN_HOLDER
+            return OTHER_USER_PORT_HOLDER
         return PortHolder(pid=process.pid, description=f"pid {process.pid} ({process.name})")
 
     def listener(self, port: int) -> FakeProcess | None:
@@ -367,18 +369,18 @@ class FakeProcesses:
 
     # Helpers
 
-    def _list_tagged(self, prefix: str) -> list[FakeProcess]:
+    def _list_tagged_group_leaders(self, prefix: str) -> list[FakeProcess]:
         return [each for each in self.alive if each.tag and each.pid == each.group and each.tag.startswith(prefix)]
 
     def _open_pidfd(self, process: FakeProcess) -> WatchedProcess:
         self._last_descriptor += 1
-        self._descriptors[self._last_descriptor] = process
+        self._processes_by_pidfd[self._last_descriptor] = process
         return WatchedProcess(process=process.id, pidfd=self._last_descriptor)
 
     def _get_process(self, watched: WatchedProcess) -> FakeProcess:
-        if watched.pidfd not in self._descriptors:
+        if watched.pidfd not in self._processes_by_pidfd:
             raise OSError(errno.EBADF, os.strerror(errno.EBADF))
-        return self._descriptors[watched.pidfd]
+        return self._processes_by_pidfd[watched.pidfd]
 
     def _deliver_signal(self, process: FakeProcess, number: signal.Signals) -> None:
         if not process.is_alive or number in process.ignores:
@@ -397,17 +399,17 @@ class FakeProcesses:
 
     def _allocate_pid(self) -> int:
         wanted, self.next_pid = self.next_pid, None
-        if wanted is not None and self._is_free(wanted):
+        if wanted is not None and self._is_pid_free(wanted):
             return wanted
         self._last_pid += 1
-        while not self._is_free(self._last_pid):
+        while not self._is_pid_free(self._last_pid):
             self._last_pid += 1
         return self._last_pid
 
-    def _is_free(self, pid: int) -> bool:
+    def _is_pid_free(self, pid: int) -> bool:
         # The kernel does not reuse a pid that is still the id of a group.
         return pid not in self._processes_by_pid and all(each.group != pid for each in self._processes_by_pid.values())
 
     def _allocate_start_ticks(self) -> int:
-        self._last_ticks = max(self._last_ticks + 1, int(self._clock.now() * TICKS_PER_S))
-        return self._last_ticks
+        self._last_start_ticks = max(self._last_start_ticks + 1, int(self._clock.now() * CLOCK_TICKS_PER_S))
+        return self._last_start_ticks

@@ -20,7 +20,7 @@ from typing import Any
 from unittest import SkipTest
 
 from quaestor_actors.core.balancing.load import LoadReport, parse_load_report
-from quaestor_actors.core.balancing.ranking import Candidate, IncrementalOrder, KeyedRanking, OrderChange, Ranking
+from quaestor_actors.core.balancing.ranking import Candidate, IncrementalRanking, KeyedRanking, Ranking, RankingUpdate
 from quaestor_actors.core.location import Location
 
 try:
@@ -39,9 +39,9 @@ LATER_S = (0.0, 0.5, 1.0, 4.9, 5.0, 5.1, 60.0, 1e6)
 PERMUTED = 4
 """The largest number of candidates that are tried in every permutation."""
 
-_int32s = st.integers(min_value=-(2**31), max_value=2**31 - 1)
-_floats = st.floats(allow_nan=True, allow_infinity=True)
-_shares = st.sampled_from([0.0, 0.5, 1.0])
+_int32_strategy = st.integers(min_value=-(2**31), max_value=2**31 - 1)
+_float_strategy = st.floats(allow_nan=True, allow_infinity=True)
+_fraction_strategy = st.sampled_from([0.0, 0.5, 1.0])
 
 
 class RankingContract(ABC):
@@ -82,17 +82,17 @@ class RankingContract(ABC):
             LoadReport,
             request_capacity=st.integers(1, 3),
             current_requests=st.integers(0, 3),
-            known_load_rate=st.one_of(st.none(), _shares),
-            server_utilization=_shares,
+            known_load_rate=st.one_of(st.none(), _fraction_strategy),
+            server_utilization=_fraction_strategy,
         )
         anything = st.builds(
             parse_load_report,
             timestamp_ticks=st.integers(0, 2**63 - 1),
-            known_load_rate=_floats,
+            known_load_rate=_float_strategy,
             request_capacity=st.integers(1, 2**31 - 1),
-            current_requests=_int32s,
-            server_utilization=_floats,
-            server_memory_usage_percent=_floats,
+            current_requests=_int32_strategy,
+            server_utilization=_float_strategy,
+            server_memory_usage_percent=_float_strategy,
             started_requests=st.one_of(st.none(), st.integers(0, 2**63 - 1)),
         )
         return st.one_of(everyday, anything)
@@ -221,22 +221,22 @@ class RankingContract(ABC):
         changes = st.one_of(self.candidates(), self.locations(), st.sampled_from(LATER_S))
 
         def check(steps: list[Candidate | Location | float]) -> None:
-            order, now, known = IncrementalOrder(ranking), NOW, dict[Location, Candidate]()
+            order, now, known = IncrementalRanking(ranking), NOW, dict[Location, Candidate]()
             for step in steps:
                 match step:
                     case Candidate():
                         known[step.location] = step
-                        order.update([OrderChange(step.location, step)], now=now)
+                        order.update([RankingUpdate(step.location, step)], now=now)
                     case Location():
                         known.pop(step, None)
-                        order.update([OrderChange(step, None)], now=now)
+                        order.update([RankingUpdate(step, None)], now=now)
                     case later_s:
                         now += later_s
-                order.update([OrderChange(each, known[each]) for each in order.pop_due_locations(now=now)], now=now)
+                order.update([RankingUpdate(each, known[each]) for each in order.pop_due_locations(now=now)], now=now)
                 expected = _list_locations(ranking.rank(list(known.values()), now=now))
                 note(f"after {step}: {expected}")
-                assert _list_locations(order.list_best(0, now=now)) == expected
-                assert _list_locations(order.list_best(1, now=now)) == expected[:1]
+                assert _list_locations(order.list_best_candidates(0, now=now)) == expected
+                assert _list_locations(order.list_best_candidates(1, now=now)) == expected[:1]
 
         self._run_with_hypothesis(check, st.lists(changes, max_size=20))
 

@@ -40,15 +40,15 @@ from quaestor_actors.core.store import (
 
 __all__ = ["KeysContract", "StoreContract", "StoreHarness", "WatchesContract"]
 
-LONG_TTL_S = 60.0
-UNKNOWN_LEASE = 123_456_789
+LONG_LEASE_TTL_S = 60.0
+UNKNOWN_LEASE_ID = 123_456_789
 
 EVENT_TIMEOUT_S = 20.0
 """The seconds that a test case waits for an event that should come at once."""
 
 RETRY_DELAY_S = 0.02
 
-Watch = AsyncGenerator[WatchBatch, None]
+WatchStream = AsyncGenerator[WatchBatch, None]
 
 
 class StoreHarness(ABC):
@@ -96,14 +96,14 @@ class StoreHarness(ABC):
         return f"contract/{uuid4().hex}/"
 
 
-Harness = TypeVar("Harness", bound=StoreHarness)
+StoreHarnessT = TypeVar("StoreHarnessT", bound=StoreHarness)
 
 
-def as_test_case(method: Callable[[Harness], Coroutine[Any, Any, None]]) -> Callable[[Harness], None]:
+def as_test_case(method: Callable[[StoreHarnessT], Coroutine[Any, Any, None]]) -> Callable[[StoreHarnessT], None]:
     """Turn a coroutine method into a synchronous test method that any test runner can call."""
 
     @wraps(method)
-    def run(self: Harness) -> None:
+    def run(self: StoreHarnessT) -> None:
         self.run_case(asyncio.wait_for(method(self), self.timeout_s))
 
     return run
@@ -122,7 +122,7 @@ def expect_error(kind: type[BaseException]) -> Iterator[None]:
 
 
 @asynccontextmanager
-async def open_watch(store: Store, prefix: str, *, from_revision: int) -> AsyncIterator[tuple[Watch, int]]:
+async def open_watch(store: Store, prefix: str, *, from_revision: int) -> AsyncIterator[tuple[WatchStream, int]]:
     """Open a watch for the block, retrying if needed, and yield it with its first revision."""
     watch: Any = None
 
@@ -137,13 +137,13 @@ async def open_watch(store: Store, prefix: str, *, from_revision: int) -> AsyncI
         yield watch, first.revision
 
 
-async def read_next_batch(watch: Watch, timeout_s: float = EVENT_TIMEOUT_S) -> WatchBatch:
+async def read_next_batch(watch: WatchStream, timeout_s: float = EVENT_TIMEOUT_S) -> WatchBatch:
     """Return the next batch of changes from a watch, within a timeout."""
     async with asyncio.timeout(timeout_s):
         return await anext(watch)
 
 
-async def collect_events(watch: Watch, number: int) -> list[KeyValue | Deleted]:
+async def collect_events(watch: WatchStream, number: int) -> list[KeyValue | Deleted]:
     """Read batches from a watch until they have at least `number` changes, and return those."""
     events: list[KeyValue | Deleted] = []
     while len(events) < number:
@@ -298,7 +298,7 @@ class KeysContract(StoreHarness):
     async def test__conditions__decide_alone_and_together(self) -> None:
         async with self.open_store() as store:
             key, absent, leased = (self.prefix + name for name in ("key", "absent", "leased"))
-            lease = (await store.grant(LONG_TTL_S)).lease
+            lease = (await store.grant(LONG_LEASE_TTL_S)).lease
             await store.put(leased, "1", lease=lease)
             revision = await store.put(key, "1")
             true: list[Condition] = [
@@ -448,7 +448,7 @@ class WatchesContract(StoreHarness):
     @as_test_case
     async def test__lease__that_is_revoked__takes_its_keys_at_one_revision(self) -> None:
         async with self.open_store() as store:
-            lease = (await store.grant(LONG_TTL_S)).lease
+            lease = (await store.grant(LONG_LEASE_TTL_S)).lease
             keys = [f"{self.prefix}{number}" for number in range(3)]
             for key in keys:
                 await store.put(key, "", lease=lease)
@@ -491,11 +491,11 @@ class WatchesContract(StoreHarness):
     @as_test_case
     async def test__lease__says_how_long_it_lasts(self) -> None:
         async with self.open_store() as store:
-            granted = await store.grant(LONG_TTL_S)
-            assert granted.ttl_s >= LONG_TTL_S
+            granted = await store.grant(LONG_LEASE_TTL_S)
+            assert granted.ttl_s >= LONG_LEASE_TTL_S
             state = await store.lease_state(granted.lease)
             assert (state.lease, state.ttl_s) == (granted.lease, granted.ttl_s)
-            assert LONG_TTL_S - EVENT_TIMEOUT_S < state.remaining_s <= state.ttl_s
+            assert LONG_LEASE_TTL_S - EVENT_TIMEOUT_S < state.remaining_s <= state.ttl_s
             fraction = await store.grant(0.3)
             assert fraction.ttl_s >= 0.3
             assert fraction.lease not in {NO_LEASE, granted.lease}
@@ -503,10 +503,10 @@ class WatchesContract(StoreHarness):
     @as_test_case
     async def test__lease__that_is_no_more__fails_whatever_needs_it(self) -> None:
         async with self.open_store() as store:
-            revoked = (await store.grant(LONG_TTL_S)).lease
+            revoked = (await store.grant(LONG_LEASE_TTL_S)).lease
             await store.revoke(revoked)
             revision = (await store.range(self.prefix)).revision
-            for lease in (revoked, UNKNOWN_LEASE):
+            for lease in (revoked, UNKNOWN_LEASE_ID):
                 leased = Put(key=self.prefix + "a", value="", lease=lease)
                 for call in (
                     store.put(leased.key, "", lease=lease),

@@ -41,7 +41,7 @@ class ConnectionRejectedError(NotRunningError):
     """An actor system closed a connection without answering, because it has another cookie or is stopping."""
 
 
-class AttachedBase(SealedTCPBase):
+class AttachOnlySystemBase(SealedTCPBase):
     """The system base for a process that talks to a running actor system, and never starts one."""
 
     def __init__(self, system: Any) -> None:
@@ -109,7 +109,7 @@ def attach(admin_port: int) -> ActorSystem:
         NotRunningError: no system runs on this port, or it has another cookie.
     """
     capabilities = _build_capabilities(admin_port)
-    base = AttachedBase(SimpleNamespace(capabilities=capabilities))
+    base = AttachOnlySystemBase(SimpleNamespace(capabilities=capabilities))
     return ActorSystem(systemBase=base, capabilities=capabilities, transientUnique=True)
 
 

@@ -20,7 +20,12 @@ from thespian.system.transport import SendStatus, TransmitIntent
 from thespian.system.transport.TCPTransport import TCPTransport
 
 from quaestor_actors.core import wire_message
-from quaestor_actors.core.hosts.membership import FAREWELL_CAPABILITY, HOST_CAPABILITY, REFUSAL_CAPABILITY, Capabilities
+from quaestor_actors.core.hosts.membership import (
+    CLEAN_SHUTDOWN_CAPABILITY,
+    CONNECTION_REFUSED_CAPABILITY,
+    HOST_NAME_CAPABILITY,
+    Capabilities,
+)
 
 PEERS_CAPABILITY = "Quaestor Peers"
 """The name of the Thespian capability that lists the other hosts' administrators as `host:port`."""
@@ -51,7 +56,7 @@ STALL_GRACE_PERIOD = 2 * HEARTBEAT_INTERVAL
 Their heartbeats may be late, too: the cause that stopped this host may have stopped the others.
 """
 
-REFUSAL_THRESHOLD = 3
+REJECTED_HEARTBEATS_THRESHOLD = 3
 """The number of consecutive rejected heartbeats after which another host counts as refusing this host.
 
 A host that is stopping may reject a single one.
@@ -119,7 +124,7 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
         """Handle a host's deregistration, and tell the registered handlers that it left on purpose."""
         known = self._conventionMembers.find(message.adminAddress)
         if known is not None:
-            known.remoteCapabilities = {**known.remoteCapabilities, FAREWELL_CAPABILITY: True}
+            known.remoteCapabilities = {**known.remoteCapabilities, CLEAN_SHUTDOWN_CAPABILITY: True}
         return list(super().got_convention_deregister(message))
 
     def check_convention(self) -> list[Any]:
@@ -156,9 +161,11 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
     def _build_heartbeat(self, peer: ActorAddress, *, first: bool) -> TransmitIntent:
         # A heartbeat that cannot be delivered is useless when the next one is due, so it expires.
         message = ConventionRegister(self.myAddress, dict(self.capabilities), first)
-        return TransmitIntent(peer, message, self._count_refusal, self._count_refusal, maxPeriod=HEARTBEAT_INTERVAL)
+        return TransmitIntent(
+            peer, message, self._count_rejected_heartbeat, self._count_rejected_heartbeat, maxPeriod=HEARTBEAT_INTERVAL
+        )
 
-    def _count_refusal(self, result: Any, heartbeat: TransmitIntent) -> None:
+    def _count_rejected_heartbeat(self, result: Any, heartbeat: TransmitIntent) -> None:
         """Count a host's consecutive rejected heartbeats, and queue an update for the handlers if it refuses us.
 
         Each further rejection is reported, because a handler may be new. So is the first heartbeat after the
@@ -168,9 +175,9 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
         before = self._refusal_counts.get(str(peer), 0)
         is_turned_away = result != SendStatus.Sent and getattr(heartbeat, "is_turned_away", False)
         count = self._refusal_counts[str(peer)] = before + 1 if is_turned_away else 0
-        if max(before, count) >= REFUSAL_THRESHOLD:
+        if max(before, count) >= REJECTED_HEARTBEATS_THRESHOLD:
             self._pending_refusal_updates.append(
-                ActorSystemConventionUpdate(peer, {REFUSAL_CAPABILITY: is_turned_away}, False)  # noqa: FBT003 - Thespian's signature
+                ActorSystemConventionUpdate(peer, {CONNECTION_REFUSED_CAPABILITY: is_turned_away}, False)  # noqa: FBT003 - Thespian's signature
             )
 
 
@@ -185,8 +192,8 @@ def build_capabilities(*, peers: tuple[str, ...], start_id: str, host: str) -> C
     return {
         PEERS_CAPABILITY: list(peers),
         START_ID_CAPABILITY: start_id,
-        HOST_CAPABILITY: host,
-        wire_message.PROTOCOL_CAPABILITY: wire_message.SUPPORTED_PROTOCOL_VERSIONS,
+        HOST_NAME_CAPABILITY: host,
+        wire_message.PROTOCOL_VERSIONS_CAPABILITY: wire_message.SUPPORTED_PROTOCOL_VERSIONS,
     }
 
 

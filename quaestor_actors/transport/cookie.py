@@ -11,13 +11,13 @@ import os
 from pathlib import Path
 from typing import IO
 
-from quaestor_actors.adapters.records.cookie_file import COOKIE_BYTES, is_torn, read_cookie
+from quaestor_actors.adapters.records.cookie_file import COOKIE_BYTES, is_cookie_incomplete, read_cookie
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util.atomic_file import write_atomically
-from quaestor_actors.util.secret_file import UNCHECKED_RULES, load_secret
+from quaestor_actors.util.secret_file import UNCHECKED_FILE_RULES, load_secret
 
-__all__ = ["COOKIE_BYTES", "is_torn", "load_cookie", "load_or_create_cookie"]
+__all__ = ["COOKIE_BYTES", "is_cookie_incomplete", "load_cookie", "load_or_create_cookie"]
 
 _NO_SPACE_ERRNOS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 
@@ -37,7 +37,7 @@ def load_or_create_cookie(path: Path) -> bytes:
         return load_cookie(path)
     created = os.urandom(COOKIE_BYTES)
     try:
-        while not _is_complete(path):
+        while not _is_cookie_file_complete(path):
             _replace_incomplete_file(path, created)
     except OSError as error:
         if error.errno in _NO_SPACE_ERRNOS:
@@ -46,10 +46,10 @@ def load_or_create_cookie(path: Path) -> bytes:
     return load_cookie(path)
 
 
-def _is_complete(path: Path) -> bool:
+def _is_cookie_file_complete(path: Path) -> bool:
     """Return whether the path holds a complete cookie, or something else that the user must correct."""
     try:
-        return not is_torn(load_secret(path, UNCHECKED_RULES)) or path.is_symlink()
+        return not is_cookie_incomplete(load_secret(path, UNCHECKED_FILE_RULES)) or path.is_symlink()
     except FileNotFoundError:
         return path.is_symlink()
     except OSError:
@@ -62,7 +62,7 @@ def _replace_incomplete_file(path: Path, cookie: bytes) -> None:
     with os.fdopen(descriptor, "rb") as torn:
         # Another process may have replaced the file while this one waited for the lock.
         fcntl.flock(torn, fcntl.LOCK_EX)
-        if is_torn(torn.read()) and _is_file_at_path(torn, path):
+        if is_cookie_incomplete(torn.read()) and _is_file_at_path(torn, path):
             try:
                 write_atomically(path, cookie, is_synced=True)
             except OSError:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from quaestor_actors.adapters.machine.parent_process import die_with_launcher, die_with_parent
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
-from quaestor_actors.adapters.output.output_file import open_own_output
+from quaestor_actors.adapters.output.output_file import open_quaestor_process_log
 from quaestor_actors.transport.settings import NetworkSettings
 from quaestor_actors.util.atomic_file import write_atomically
 
@@ -23,12 +23,12 @@ def set_up_process(settings: NetworkSettings, *, is_admin: bool) -> None:
         return
     if settings.launcher_pid is not None:
         die_with_launcher(settings.launcher_pid)
-    if settings.sign_in is not None and not settings.sign_in():
+    if settings.on_admin_start is not None and not settings.on_admin_start():
         os._exit(1)
     if settings.log_path is not None:
         # No process below may hold on to the terminal of the launcher.
         _redirect_descriptor(0, os.open(os.devnull, os.O_RDONLY))
-        output = open_own_output(settings.log_path)
+        output = open_quaestor_process_log(settings.log_path)
         os.dup2(output, 1)
         _redirect_descriptor(2, output)
     if settings.pid_path is not None:

@@ -7,12 +7,12 @@ from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv4Network, IPv6Network, ip_network
 from pathlib import Path
 
-from quaestor_actors.adapters.records.runtime_directory import SystemRecord
+from quaestor_actors.adapters.records.runtime_directory import ActorSystemRecord
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.spec import ClusterSpec, HostSpec
 from quaestor_actors.errors import OperationError
 from quaestor_actors.transport.cookie import load_cookie, load_or_create_cookie
-from quaestor_actors.transport.settings import LOOPBACK, Interface
+from quaestor_actors.transport.settings import LOOPBACK, NetworkInterface
 from quaestor_actors.util import ports, running_code
 
 MAX_HOST_CLOCK_SKEW_S = 10.0
@@ -33,15 +33,15 @@ class HostEndpoint:
 
     name: str = ""
     """The host's name, or an empty string if it is the only host."""
-    configured_as: str = ""
+    configured_name: str = ""
     """The host's name in the configuration, even if it is the only host.
 
     It is empty if the configuration names no hosts.
     """
-    interface: Interface = field(default_factory=Interface)
+    interface: NetworkInterface = field(default_factory=NetworkInterface)
     admin_port: int | None = None
     """The port of Thespian's administrator process, or None for any free port."""
-    peers: tuple[str, ...] = ()
+    peer_admin_addresses: tuple[str, ...] = ()
     """The addresses of the other hosts' Thespian administrators, each as `host:port`."""
     cookie_file: str | None = None
     """The path of the configured cookie file, or None if there is none.
@@ -52,7 +52,7 @@ class HostEndpoint:
     @property
     def creates_cookie(self) -> bool:
         """Whether this host creates the cookie itself, in a file of the cluster's runtime directory."""
-        return not self.peers and COOKIE_VARIABLE not in os.environ
+        return not self.peer_admin_addresses and COOKIE_VARIABLE not in os.environ
 
     def obtain_cookie(self, directory: Path) -> bytes:
         """Load the cluster's cookie, or create it if this is the only host.
@@ -63,7 +63,7 @@ class HostEndpoint:
         Raises:
             OperationError: the cookie is missing, or cannot be used.
         """
-        if not self.peers:
+        if not self.peer_admin_addresses:
             return load_or_create_cookie(directory / COOKIE_FILE_NAME)
         if self.cookie_file is None and COOKIE_VARIABLE not in os.environ:
             raise OperationError(
@@ -74,7 +74,7 @@ class HostEndpoint:
 
     def build_system_record(
         self, admin_port: int, root_address: str, *, configuration: str | None, logs: Path
-    ) -> SystemRecord:
+    ) -> ActorSystemRecord:
         """Return the record by which commands on this machine reach the actor system, and find its files.
 
         Args:
@@ -83,16 +83,16 @@ class HostEndpoint:
             configuration: the leading configuration file, if there is one.
             logs: the directory of the cluster's logs.
         """
-        return SystemRecord(
+        return ActorSystemRecord(
             admin_port=admin_port,
             root_address=root_address,
             configuration=configuration,
             address=self.interface.address,
             cookie_file=self.cookie_file,
             host=self.name,
-            configured_as=self.configured_as,
-            logs=str(logs.absolute()),
-            code=running_code.get_running_installation(),
+            configured_host_name=self.configured_name,
+            log_directory=str(logs.absolute()),
+            installation=running_code.get_running_installation(),
         )
 
     def choose_admin_port(self) -> int:
@@ -107,18 +107,18 @@ def build_host_endpoint(spec: ClusterSpec) -> HostEndpoint:
         OperationError: the cluster has several hosts, and the specification does not name this one.
     """
     if not spec.has_other_hosts:
-        return HostEndpoint(configured_as=spec.host)
+        return HostEndpoint(configured_name=spec.host)
     own = next((host for host in spec.hosts if host.name == spec.host), None)
     if own is None:
         raise OperationError(f"{spec.host!r} is none of the hosts of {spec.name}: set `host` to the name of this one")
     return HostEndpoint(
         name=own.name,
-        configured_as=own.name,
-        interface=Interface(
-            address=own.address, networks=_list_allowed_networks(spec, own), clock_skew_s=MAX_HOST_CLOCK_SKEW_S
+        configured_name=own.name,
+        interface=NetworkInterface(
+            address=own.address, allowed_networks=_list_allowed_networks(spec, own), clock_skew_s=MAX_HOST_CLOCK_SKEW_S
         ),
         admin_port=own.admin_port,
-        peers=tuple(f"{host.address}:{host.admin_port}" for host in spec.hosts if host is not own),
+        peer_admin_addresses=tuple(f"{host.address}:{host.admin_port}" for host in spec.hosts if host is not own),
         cookie_file=None if COOKIE_VARIABLE in os.environ else spec.cookie_file,
     )
 

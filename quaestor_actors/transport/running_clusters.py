@@ -11,15 +11,15 @@ from itertools import chain
 from pathlib import Path
 
 from quaestor_actors.adapters.records import process_locks, runtime_directory
-from quaestor_actors.adapters.records.launchers import STANDALONE_BALANCER_NAME, select_default_clusters
+from quaestor_actors.adapters.records.launchers import STANDALONE_BALANCER_PATTERN, select_default_clusters
 from quaestor_actors.adapters.records.process_locks import ProcessRole
-from quaestor_actors.adapters.records.runtime_directory import SystemRecord
+from quaestor_actors.adapters.records.runtime_directory import ActorSystemRecord
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.transport import cookie
 
-RESTORE_TIMEOUT_S = 3.0
+DIRECTORY_RESTORE_TIMEOUT_S = 3.0
 """The seconds within which a launcher restores its runtime directory. It checks every second."""
 POLL_INTERVAL_S = 0.05
 
@@ -39,13 +39,15 @@ def list_running_clusters(base: Path) -> list[Path]:
             "directory in QUAESTOR_RUNTIME_DIR"
         ) from error
     return [
-        directory for directory in directories if is_readable(directory) and runtime_directory.is_running(directory)
+        directory
+        for directory in directories
+        if is_cluster_directory_readable(directory) and runtime_directory.is_cluster_running(directory)
     ]
 
 
-def is_readable(directory: Path) -> bool:
+def is_cluster_directory_readable(directory: Path) -> bool:
     """Return whether this user can read a cluster's directory, and the important files in it."""
-    files = (directory / runtime_directory.SYSTEM_FILE_NAME, directory / "agents")
+    files = (directory / runtime_directory.ACTOR_SYSTEM_FILE_NAME, directory / "agents")
     return os.access(directory, os.R_OK | os.X_OK) and all(
         os.access(each, os.R_OK) or not each.exists() for each in files
     )
@@ -67,7 +69,11 @@ def _describe_unreadable_clusters(base: Path, name: str | None) -> str:
     These clusters may or may not be running.
     """
     closed = (
-        [each for each in _filter_by_name(base.iterdir(), name) if each.is_dir() and not is_readable(each)]
+        [
+            each
+            for each in _filter_by_name(base.iterdir(), name)
+            if each.is_dir() and not is_cluster_directory_readable(each)
+        ]
         if base.is_dir()
         else []
     )
@@ -126,8 +132,8 @@ def format_launch_command(directory: Path) -> str:
     record = runtime_directory.read_system_record(directory)
     if record is None or record.configuration is None:
         return "quaestor cluster"
-    command = "load-balancer" if STANDALONE_BALANCER_NAME.fullmatch(directory.name) else "cluster"
-    host = ("--host", record.configured_as) if record.configured_as else ()
+    command = "load-balancer" if STANDALONE_BALANCER_PATTERN.fullmatch(directory.name) else "cluster"
+    host = ("--host", record.configured_host_name) if record.configured_host_name else ()
     return shlex.join(("quaestor", command, "-c", str(Path(record.configuration).parent), *host))
 
 
@@ -136,19 +142,21 @@ def find_standalone_balancer(directory: Path) -> Path | None:
 
     It is searched for in the base directory of the given cluster.
     """
-    found = [each for each in list_running_clusters(directory.parent) if STANDALONE_BALANCER_NAME.fullmatch(each.name)]
+    found = [
+        each for each in list_running_clusters(directory.parent) if STANDALONE_BALANCER_PATTERN.fullmatch(each.name)
+    ]
     return found[0] if len(found) == 1 else None
 
 
-def is_alive(directory: Path) -> bool:
+def is_cluster_alive(directory: Path) -> bool:
     """Return whether the launcher or the actor system of a cluster lives, even if it does not answer."""
-    has_actors = runtime_directory.find_running_admin(directory) is not None
+    has_actors = runtime_directory.find_running_actor_system(directory) is not None
     return has_actors or runtime_directory.find_launcher_pid(directory) is not None
 
 
 def find_orphans_of_cluster(environ: Mapping[str, str], name: str) -> dict[int, str] | None:
     """Return a cluster's orphaned members by pid, or None if the cluster is still running."""
-    if any(is_alive(place / name) for place in _list_base_directories(environ)):
+    if any(is_cluster_alive(place / name) for place in _list_base_directories(environ)):
         return None
     return find_orphans(environ, name).get(name, {})
 
@@ -182,12 +190,17 @@ def find_all_orphans(environ: Mapping[str, str]) -> dict[str, dict[int, str]]:
     directories = {
         file.parents[1] for place in _list_base_directories(environ) for file in place.glob("*/agents/*.json")
     }
-    has_ended = any(is_readable(directory) and not is_alive(directory) for directory in directories)
+    has_ended = any(
+        is_cluster_directory_readable(directory) and not is_cluster_alive(directory) for directory in directories
+    )
     return find_orphans(environ, None) if has_ended else {}
 
 
 def _list_base_directories(environ: Mapping[str, str]) -> tuple[Path, ...]:
-    return (runtime_directory.find_base_directory(environ), *runtime_directory.list_other_base_directories(environ))
+    return (
+        runtime_directory.find_runtime_base_directory(environ),
+        *runtime_directory.list_other_runtime_base_dirs(environ),
+    )
 
 
 def find_orphans_under(base: Path) -> dict[str, dict[int, str]]:
@@ -207,26 +220,26 @@ def find_orphans_under(base: Path) -> dict[str, dict[int, str]]:
     return {
         cluster: dict(sorted(found[cluster].items(), key=lambda one: build_member_sort_key(one[1])))
         for cluster in sorted(found)
-        if not is_alive(base / cluster)
+        if not is_cluster_alive(base / cluster)
     }
 
 
-def find_own_cluster(environ: Mapping[str, str], name: str | None) -> Path:
+def find_cluster_of_user(environ: Mapping[str, str], name: str | None) -> Path:
     """Return the runtime directory of the named or default running cluster, in any base directory of this user.
 
     Raises:
         NotRunningError: no cluster of this name runs.
         OperationError: several clusters run, and `name` is None.
     """
-    usual = runtime_directory.find_base_directory(environ)
+    usual = runtime_directory.find_runtime_base_directory(environ)
     others = [
         each
-        for each in runtime_directory.list_other_base_directories(environ)
-        if is_readable(each) or not each.exists()
+        for each in runtime_directory.list_other_runtime_base_dirs(environ)
+        if is_cluster_directory_readable(each) or not each.exists()
     ]
     places = (usual, *others)
     running = (each for each in places if _filter_by_name(list_running_clusters(each), name))
-    lost = (each for each in places if _find_unrecorded_systems(each, name))
+    lost = (each for each in places if _find_systems_without_record(each, name))
     left = (each for each in places if any(name in {None, cluster} for cluster in find_orphans_under(each)))
     return find_cluster(next(chain(running, lost, left), usual), name)
 
@@ -241,11 +254,11 @@ def find_live_cluster(environ: Mapping[str, str], name: str | None) -> Path:
         OperationError: several clusters live, and `name` is None.
     """
     try:
-        return find_own_cluster(environ, name)
+        return find_cluster_of_user(environ, name)
     except NotRunningError:
         living = _list_live_clusters(environ, name)
         if not living:
-            base = runtime_directory.find_base_directory(environ)
+            base = runtime_directory.find_runtime_base_directory(environ)
             raise NotRunningError(_describe_no_running_cluster(base, name, find_orphans(environ, name))) from None
     meant = select_default_clusters(sorted({directory.name for directory in living}))
     if len(meant) > 1:
@@ -263,7 +276,7 @@ def _list_live_clusters(environ: Mapping[str, str], name: str | None) -> list[Pa
     marked |= {directory for place in places for directory in process_locks.find_launchers_without_lock(place)}
     there = {directory for place in places for directory in place.iterdir() if directory.is_dir()}
     found = (each for each in marked | there if each.parent in places)
-    return [directory for directory in _filter_by_name(found, name) if is_alive(directory)]
+    return [directory for directory in _filter_by_name(found, name) if is_cluster_alive(directory)]
 
 
 def _filter_by_name(directories: Iterable[Path], name: str | None) -> list[Path]:
@@ -284,27 +297,27 @@ def find_unreachable_clusters(base: Path, name: str | None = None) -> list[Unrea
 
     If `name` is given, only that cluster is considered.
     """
-    give_up_at = time.monotonic() + RESTORE_TIMEOUT_S
-    while (lost := _find_unrecorded_systems(base, name)) and time.monotonic() < give_up_at:
+    give_up_at = time.monotonic() + DIRECTORY_RESTORE_TIMEOUT_S
+    while (lost := _find_systems_without_record(base, name)) and time.monotonic() < give_up_at:
         time.sleep(POLL_INTERVAL_S)
     earlier = process_locks.find_launchers_without_lock(base)
     of_earlier = [
-        _explain_earlier_version(directory, earlier[directory]) for directory in _filter_by_name(earlier, name)
+        _explain_unreachable_old_cluster(directory, earlier[directory]) for directory in _filter_by_name(earlier, name)
     ]
-    return [_explain_unreachable(directory, actors) for directory, actors in lost.items()] + of_earlier
+    return [_explain_unreachable_cluster(directory, actors) for directory, actors in lost.items()] + of_earlier
 
 
-def _find_unrecorded_systems(base: Path, name: str | None) -> dict[Path, ProcessId]:
+def _find_systems_without_record(base: Path, name: str | None) -> dict[Path, ProcessId]:
     """Return the running actor systems whose runtime directory has no record of them."""
     marked = process_locks.find_lock_holders(ProcessRole.ACTOR_SYSTEM)
     return {
         directory: marked[directory]
         for directory in _filter_by_name(marked, name)
-        if directory.parent == base.absolute() and runtime_directory.read_admin_process(directory) is None
+        if directory.parent == base.absolute() and runtime_directory.read_actor_system_process(directory) is None
     }
 
 
-def _explain_unreachable(directory: Path, actors: ProcessId) -> UnreachableCluster:
+def _explain_unreachable_cluster(directory: Path, actors: ProcessId) -> UnreachableCluster:
     name, launcher = directory.name, runtime_directory.find_launcher_pid(directory)
     if launcher is None:
         problem = f"{name} runs without its launcher (actor system pid {actors.pid}), and {directory} was removed"
@@ -319,13 +332,13 @@ def _explain_unreachable(directory: Path, actors: ProcessId) -> UnreachableClust
     return UnreachableCluster(directory=directory, problem=problem, remedy=remedy)
 
 
-def _explain_earlier_version(directory: Path, launcher: int) -> UnreachableCluster:
+def _explain_unreachable_old_cluster(directory: Path, launcher: int) -> UnreachableCluster:
     end = shlex.join(("quaestor", "down", "--cluster", directory.name))
     problem = f"{directory.name} runs (launcher pid {launcher}, of an earlier version), but {directory} was removed"
     return UnreachableCluster(directory=directory, problem=problem, remedy=f"stop it, and start it again: {end}")
 
 
-def require_system_record(directory: Path) -> SystemRecord:
+def require_system_record(directory: Path) -> ActorSystemRecord:
     """Return the record by which commands reach a running cluster.
 
     Raises:
@@ -337,7 +350,7 @@ def require_system_record(directory: Path) -> SystemRecord:
     return record
 
 
-def load_cluster_cookie(directory: Path, record: SystemRecord) -> bytes:
+def load_cluster_cookie(directory: Path, record: ActorSystemRecord) -> bytes:
     """Return a running cluster's cookie.
 
     Raises:
@@ -352,9 +365,9 @@ def load_cluster_cookie(directory: Path, record: SystemRecord) -> bytes:
             os.environ[COOKIE_VARIABLE] = digits
 
 
-def _find_cookie(directory: Path, record: SystemRecord) -> Path:
+def _find_cookie(directory: Path, record: ActorSystemRecord) -> Path:
     if not record.cookie_file:
         return directory / "cookie"
     # The user's file may have been replaced or removed since the start, and its disk may hang.
-    copy = directory / runtime_directory.COOKIE_COPY_NAME
+    copy = directory / runtime_directory.COOKIE_COPY_FILE_NAME
     return copy if copy.exists() else Path(record.cookie_file)

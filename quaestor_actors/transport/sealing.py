@@ -28,14 +28,14 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
 
-VERSION = b"\x02"
+FRAME_FORMAT_VERSION = b"\x02"
 NONCE_BYTES = 12
 TAG_BYTES = 16
-SENDER_BYTES = 16
-_HEADER = struct.Struct(f">B{SENDER_BYTES}sQd")
-OVERHEAD_BYTES = len(VERSION) + NONCE_BYTES + _HEADER.size + TAG_BYTES
+SENDER_ID_BYTES = 16
+_FRAME_HEADER = struct.Struct(f">B{SENDER_ID_BYTES}sQd")
+OVERHEAD_BYTES = len(FRAME_FORMAT_VERSION) + NONCE_BYTES + _FRAME_HEADER.size + TAG_BYTES
 
-MAX_AGE_S = 330.0
+MAX_FRAME_AGE_S = 330.0
 """The age in seconds above which a frame is refused.
 
 Thespian resends the same bytes for up to five minutes.
@@ -53,7 +53,7 @@ REPLAY_WINDOW = 4096
 An older frame counts as already received.
 """
 
-MAX_SENDERS = 4096
+MAX_TRACKED_SENDERS = 4096
 """The number of senders that a receiver remembers. Beyond that, it forgets the one that was silent longest."""
 
 MAX_CLOCK_OFFSETS = 4096
@@ -75,7 +75,7 @@ class FrameKind(IntEnum):
     """
 
 
-_KINDS = frozenset(FrameKind)
+_FRAME_KINDS = frozenset(FrameKind)
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,25 +142,25 @@ class _ReplayWindow:
     It holds the highest counter, and a bit for each of the last `REPLAY_WINDOW` counters.
     """
 
-    __slots__ = ("bits", "highest", "last_received_at")
+    __slots__ = ("highest_counter", "last_received_at", "seen_bitmap")
 
     def __init__(self, now: float) -> None:
-        self.highest = 0
-        self.bits = 0
+        self.highest_counter = 0
+        self.seen_bitmap = 0
         self.last_received_at = now
 
     def record_counter(self, counter: int) -> bool:
         """Record a frame's counter, and return whether it has not been seen before."""
-        if counter > self.highest:
+        if counter > self.highest_counter:
             # A sender counts its frames for all receivers, so a new receiver may get a counter in the millions.
-            ahead = min(counter - self.highest, REPLAY_WINDOW)
-            self.bits = ((self.bits << ahead) | 1) & ((1 << REPLAY_WINDOW) - 1)
-            self.highest = counter
+            ahead = min(counter - self.highest_counter, REPLAY_WINDOW)
+            self.seen_bitmap = ((self.seen_bitmap << ahead) | 1) & ((1 << REPLAY_WINDOW) - 1)
+            self.highest_counter = counter
             return True
-        bit = 1 << (self.highest - counter)
-        if bit >> REPLAY_WINDOW or self.bits & bit:
+        bit = 1 << (self.highest_counter - counter)
+        if bit >> REPLAY_WINDOW or self.seen_bitmap & bit:
             return False
-        self.bits |= bit
+        self.seen_bitmap |= bit
         return True
 
 
@@ -182,8 +182,8 @@ class Sealer:
         self._clock = clock
         self._skew_s = clock_skew_s
         self._started_at = clock()
-        self._sender_id = os.urandom(SENDER_BYTES)
-        self._counter = 0
+        self._sender_id = os.urandom(SENDER_ID_BYTES)
+        self._frame_counter = 0
         self._windows_by_sender: OrderedDict[bytes, _ReplayWindow] = OrderedDict()
         self._clock_offsets: dict[bytes, float] = {}
         """The seconds by which each known destination's clock is ahead of this process's clock."""
@@ -197,12 +197,12 @@ class Sealer:
             destination: the name of the receiving endpoint.
             at: the time by the destination's clock, or None for the estimate of this endpoint.
         """
-        self._counter += 1
+        self._frame_counter += 1
         if at is None:
             at = self._clock() + self._clock_offsets.get(destination, 0.0)
-        head = _HEADER.pack(kind, self._sender_id, self._counter, at)
+        head = _FRAME_HEADER.pack(kind, self._sender_id, self._frame_counter, at)
         nonce = os.urandom(NONCE_BYTES)
-        return b"".join((VERSION, nonce, self._cipher.encrypt(nonce, head + payload, destination)))
+        return b"".join((FRAME_FORMAT_VERSION, nonce, self._cipher.encrypt(nonce, head + payload, destination)))
 
     def seal_answer(self, kind: FrameKind, opened: OpenedFrame, destination: bytes) -> bytes:
         """Return a sealed ACK or NAK frame for the sender of a received frame."""
@@ -232,19 +232,19 @@ class Sealer:
             LateFrameError: the frame is genuine, and not fresh.
             RejectedFrameError: the frame is not genuine, or not for `own_name`.
         """
-        if len(frame) < OVERHEAD_BYTES or frame[:1] != VERSION:
+        if len(frame) < OVERHEAD_BYTES or frame[:1] != FRAME_FORMAT_VERSION:
             raise RejectedFrameError("it has another version")
         nonce = frame[1 : 1 + NONCE_BYTES]
         try:
             plain = self._cipher.decrypt(nonce, frame[1 + NONCE_BYTES :], own_name)
         except InvalidTag as error:
             raise RejectedFrameError("it has another cookie or destination, or was altered") from error
-        kind, sender, counter, sealed_at = _HEADER.unpack_from(plain)
-        if kind not in _KINDS:
+        kind, sender, counter, sealed_at = _FRAME_HEADER.unpack_from(plain)
+        if kind not in _FRAME_KINDS:
             raise RejectedFrameError("it has an unknown kind")
-        payload, tag = plain[_HEADER.size :], frame[-TAG_BYTES:]
+        payload, tag = plain[_FRAME_HEADER.size :], frame[-TAG_BYTES:]
         now = self._clock()
-        oldest = max(now - MAX_AGE_S, self._started_at - self._skew_s)
+        oldest = max(now - MAX_FRAME_AGE_S, self._started_at - self._skew_s)
         is_answer = kind != FrameKind.DATA and payload == awaited_tag
         if not is_answer and not oldest <= sealed_at <= now + self._skew_s:
             raise LateFrameError(payload, tag)
@@ -269,6 +269,9 @@ class Sealer:
         """Forget the senders whose frames are all too old, and the least recent sender if there are too many."""
         while self._windows_by_sender:
             oldest = next(iter(self._windows_by_sender.values()))
-            if len(self._windows_by_sender) < MAX_SENDERS and oldest.last_received_at > now - MAX_AGE_S - self._skew_s:
+            if (
+                len(self._windows_by_sender) < MAX_TRACKED_SENDERS
+                and oldest.last_received_at > now - MAX_FRAME_AGE_S - self._skew_s
+            ):
                 return
             self._windows_by_sender.popitem(last=False)

@@ -55,7 +55,7 @@ class SendQueues:
         """Return the messages to one target that are queued behind the one being sent."""
         return list(self._queues.get(_get_target_key(address), ()))[1:]
 
-    def list_waiting(self) -> list[Any]:
+    def list_waiting_messages(self) -> list[Any]:
         """Return the messages to all targets that are queued behind one being sent."""
         return [intent for queue in self._queues.values() if len(queue) > 1 for intent in list(queue)[1:]]
 

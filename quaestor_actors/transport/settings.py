@@ -20,11 +20,11 @@ LOOPBACK = "127.0.0.1"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Interface:
+class NetworkInterface:
     """The address that this host's endpoints listen on, and the networks that may connect."""
 
     address: str = LOOPBACK
-    networks: tuple[IPv4Network | IPv6Network, ...] = ()
+    allowed_networks: tuple[IPv4Network | IPv6Network, ...] = ()
     """The networks that may connect, or an empty tuple to allow all networks."""
     clock_skew_s: float = CLOCK_SKEW_S
     """The maximum difference between the clocks of different hosts, in seconds."""
@@ -35,13 +35,13 @@ class NetworkSettings:
     """The process-wide settings of the actor transport, as set by `configure`."""
 
     cookie: bytes
-    title: str
+    process_title: str
     log_path: Path | None
     pid_path: Path | None
     launcher_pid: int | None
     """The pid of the launcher with which the administrator exits, or None if it outlives the launcher."""
-    sign_in: Callable[[], bool] | None
-    interface: Interface
+    on_admin_start: Callable[[], bool] | None
+    interface: NetworkInterface
 
 
 _settings: NetworkSettings | None = None
@@ -55,7 +55,7 @@ def configure(
     pid_path: Path | None = None,
     outlives_launcher: bool = True,
     sign_in: Callable[[], bool] | None = None,
-    interface: Interface | None = None,
+    interface: NetworkInterface | None = None,
 ) -> None:
     """Set the process-wide transport settings, which forked actors inherit.
 
@@ -73,12 +73,12 @@ def configure(
     global _settings  # noqa: PLW0603 - see the module's docstring
     _settings = NetworkSettings(
         cookie=cookie,
-        title=title,
+        process_title=title,
         log_path=log_path,
         pid_path=pid_path,
         launcher_pid=None if outlives_launcher else os.getpid(),
-        sign_in=sign_in,
-        interface=interface or Interface(),
+        on_admin_start=sign_in,
+        interface=interface or NetworkInterface(),
     )
     # Thespian reads this variable before it inspects the routes to find "its" address.
     os.environ["THESPIAN_BASE_IPADDR"] = _settings.interface.address

@@ -38,7 +38,7 @@ SHUTDOWN_DRAIN_TIMEOUT = timedelta(seconds=60)
 Its parent kills it if that takes too long.
 """
 
-MAX_TARGETS = 500
+MAX_CONCURRENT_SEND_TARGETS = 500
 """The maximum number of actors to which an endpoint sends at the same time."""
 
 _MIN_DELAY = timedelta(microseconds=1)
@@ -71,7 +71,7 @@ def _patch_connections() -> None:
     TCPTransport.selectors = poll_selector
     # `send_queues` sends one message at a time to each target, so this limits targets. With the 20 of the stock, 20
     # actors that hang would block all others.
-    asyncTransportBase.MAX_PENDING_TRANSMITS = MAX_TARGETS
+    asyncTransportBase.MAX_PENDING_TRANSMITS = MAX_CONCURRENT_SEND_TARGETS
 
 
 def _patch_retries() -> None:
@@ -138,4 +138,4 @@ def _finish_admin_cleanup(_admin: Any, finish: Callable[[], None]) -> None:
 
 
 def _set_process_title(name: str, _address: ActorAddress) -> None:
-    setproctitle(f"{settings.get_settings().title}: {'actor system' if name == 'MultiProcAdmin' else name}")
+    setproctitle(f"{settings.get_settings().process_title}: {'actor system' if name == 'MultiProcAdmin' else name}")

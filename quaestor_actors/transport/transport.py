@@ -98,7 +98,7 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
         if isinstance(kind, stock.TCPEndpoint):
             forked_process.set_up_process(own, is_admin=kind.args[1] is not None)
         self._sealer = Sealer(own.cookie, clock_skew_s=own.interface.clock_skew_s)
-        self._allowed_networks = own.interface.networks
+        self._allowed_networks = own.interface.allowed_networks
         self._own_host = own.interface.address
         self._rejection_logged_at = 0.0
         self._peer_versions: dict[bytes, int] = {}
@@ -160,11 +160,11 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
         known = set(unfinished)
         super()._acceptNewIncoming()
         for fileno in set(unfinished) - known:
-            if not self._is_allowed(unfinished[fileno].socket):
+            if not self._is_from_allowed_network(unfinished[fileno].socket):
                 self._log_rejected_frame(unfinished[fileno].socket, RejectedFrameError("its network is not allowed"))
                 unfinished.pop(fileno).close()
 
-    def _is_allowed(self, connection: Any) -> bool:
+    def _is_from_allowed_network(self, connection: Any) -> bool:
         if not self._allowed_networks:
             return True
         try:
@@ -221,13 +221,13 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
         except RejectedFrameError:
             self._send_answer(connection, self._sealer.seal_answer(FrameKind.NAK, opened, name))
             raise
-        self._remember_version(name, version)
+        self._remember_peer_version(name, version)
         self._send_answer(connection, self._sealer.seal_answer(FrameKind.ACK, opened, name))
         if not opened.is_duplicate:
             self._processReceivedEnvelope(ReceiveEnvelope(sender, message), has_exclusive_flag=has_exclusive_flag)
         return sender
 
-    def _remember_version(self, name: bytes, version: int) -> None:
+    def _remember_peer_version(self, name: bytes, version: int) -> None:
         self._peer_versions.pop(name, None)
         self._peer_versions[name] = version
         if len(self._peer_versions) > MAX_PEER_VERSIONS:
@@ -308,7 +308,7 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
     def _update_runtime(self, longest: Any) -> None:
         """Fail the queued messages that have expired, and make the run loop wake up at the next expiry."""
         super()._update_runtime(longest)
-        for intent in self._queues.list_waiting():
+        for intent in self._queues.list_waiting_messages():
             if intent.expired():
                 intent.tx_done(SendStatus.Failed)
             elif intent.expiration() < self.run_time:

@@ -32,7 +32,7 @@ WIRE_CLASSES = {
     "ConfigurationRequest": ("actors.messages.configuration:ConfigurationRequest", ""),
     "ConfigurationView": ("actors.messages.view:ConfigurationView", ""),
     "CoordinationView": ("actors.messages.view:CoordinationView", "actors.view"),
-    "CountedCalls": ("core.offer_question:CountedCalls", ""),
+    "CountedCalls": ("core.offer_question:LocationCallCounts", ""),
     "Event": ("core.event:Event", "core.event"),
     "EventKind": ("core.event:EventKind", "core.event"),
     "EventsReply": ("actors.messages.records:EventsReply", "actors.records_messages"),
@@ -55,7 +55,7 @@ WIRE_CLASSES = {
     "MemberView": ("actors.messages.view:MemberView", "actors.view"),
     "ObservationReply": ("actors.messages.observer:ObservationReply", ""),
     "ObservationRequest": ("actors.messages.observer:ObservationRequest", ""),
-    "OfferQuestion": ("core.offer_question:OfferQuestion", ""),
+    "OfferQuestion": ("core.offer_question:SuccessorOfferQuery", ""),
     "OffersReply": ("actors.messages.offers:OffersReply", ""),
     "OffersRequest": ("actors.messages.offers:OffersRequest", ""),
     "OutputPosition": ("adapters.output.member_output:OutputPosition", "adapters.member_output"),
@@ -196,9 +196,9 @@ def _resolve_class(name: str) -> Any:
     return pkgutil.resolve_name(PACKAGE_PREFIX + known[0])
 
 
-def _resolve_enum_member(text: str) -> Enum:
+def _resolve_enum_member(member_path: str) -> Enum:
     """Return the enumeration member for a wire text such as `Step/apply`."""
-    kind, _, value = text.partition("/")
+    kind, _, value = member_path.partition("/")
     member: Enum = _resolve_class(kind)(value)
     return member
 

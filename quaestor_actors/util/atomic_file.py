@@ -14,12 +14,12 @@ def write_atomically(
 ) -> None:
     """Replace the whole content of a file atomically.
 
-    The arguments are those of `write_replacement`.
+    The arguments are those of `write_temporary_replacement`.
 
     Raises:
         OSError: the file still has its old content, and no temporary file is left.
     """
-    temporary = write_replacement(path, content, mode=mode, is_synced=is_synced)
+    temporary = write_temporary_replacement(path, content, mode=mode, is_synced=is_synced)
     try:
         temporary.replace(path)
     except BaseException:
@@ -27,7 +27,7 @@ def write_atomically(
         raise
 
 
-def write_replacement(
+def write_temporary_replacement(
     path: Path,
     content: str | bytes,
     *,

@@ -30,8 +30,8 @@ CALL_TIMEOUT_S: Final = 1.0
 Each timeout in the last `_TIMEOUT_WINDOW_S` halves the wait, down to a minimum.
 """
 _TIMEOUT_WINDOW_S: Final = 10.0
-_MIN_TIMEOUT_SHARE: Final = 0.02
-_SLOW_CALL_SHARE: Final = 0.1
+_MIN_TIMEOUT_FRACTION: Final = 0.02
+_SLOW_CALL_TIMEOUT_FRACTION: Final = 0.1
 """The fraction of the timeout after which a call to a file server counts as slow.
 
 A slow call shortens later timeouts, like one that has timed out.
@@ -43,8 +43,8 @@ LATE_RESULT_TTL_S: Final = 30.0
 
 This makes slow file systems usable.
 """
-_REVIEW_INTERVAL_S: Final = 1.0
-NO_ANSWER: Final = "it does not answer"
+_LATE_CALL_REVIEW_INTERVAL_S: Final = 1.0
+NO_ANSWER_MESSAGE: Final = "it does not answer"
 _SERVER_GONE_ERRNOS: Final = frozenset(
     {errno.ENOTCONN, errno.ECONNABORTED, errno.ESTALE, errno.EHOSTDOWN, errno.ETIMEDOUT, errno.EIO}
 )
@@ -54,7 +54,7 @@ They come from FUSE after its server has crashed, from SMB, and from soft or sta
 """
 
 Result = TypeVar("Result")
-Subject = str | os.PathLike[str]
+CallSubject = str | os.PathLike[str]
 """The path that a call accesses, or a description such as `the name service for db1`."""
 
 
@@ -64,9 +64,9 @@ class UnresponsiveError(OperationError, OSError):
     It is an OSError, so callers that survive an OSError survive this, too.
     """
 
-    def __init__(self, subject: Subject) -> None:
+    def __init__(self, subject: CallSubject) -> None:
         """Store the path, or the description of the service, that does not answer."""
-        OSError.__init__(self, errno.ETIMEDOUT, NO_ANSWER, os.fspath(subject))
+        OSError.__init__(self, errno.ETIMEDOUT, NO_ANSWER_MESSAGE, os.fspath(subject))
 
     def __str__(self) -> str:
         """Return the message that says which path or service does not answer."""
@@ -85,7 +85,7 @@ class BackgroundCall(Generic[Result]):
 
         If no thread can be started, the call is complete when this returns.
         """
-        self.request = (function, arguments)
+        self.function_and_arguments = (function, arguments)
         self.thread_id: int | None = None
         """The kernel's id of the thread that runs the call, or None if the call has not begun."""
         self.ended_at: float | None = None
@@ -94,7 +94,7 @@ class BackgroundCall(Generic[Result]):
         self._done_callbacks: list[Callable[[], object]] = []
         self._running_lock = threading.Lock()
         self._running_lock.acquire()
-        _threads.submit(self)
+        _worker_pool.submit(self)
 
     def wait(self, timeout_s: float) -> bool:
         """Wait for the call to end, and return whether it did within the timeout."""
@@ -108,7 +108,7 @@ class BackgroundCall(Generic[Result]):
 
     def add_done_callback(self, callback: Callable[[], object]) -> None:
         """Run a callback on the call's thread when the call ends, or now if it has ended."""
-        with _threads.lock:
+        with _worker_pool.lock:
             if self.ended_at is None:
                 self._done_callbacks.append(callback)
                 return
@@ -137,12 +137,12 @@ class BackgroundCall(Generic[Result]):
     def run_on_current_thread(self, before_end: Callable[[], object]) -> None:
         """Run the function on the current thread."""
         self.thread_id = threading.get_native_id()
-        function, arguments = self.request
+        function, arguments = self.function_and_arguments
         try:
             self._value = function(*arguments)
         except BaseException as error:  # noqa: BLE001 - `result` raises it
             self._error = error
-        with _threads.lock:
+        with _worker_pool.lock:
             self.ended_at = time.monotonic()
         for callback in self._done_callbacks:
             callback()
@@ -180,7 +180,7 @@ class _WorkerPool:
             calls.get().run_on_current_thread(lambda: self._idle_queues.append(calls))
 
 
-class _LateCall:
+class _TimedOutCall:
     """A call for which its caller has stopped waiting."""
 
     def __init__(self, subject: str, call: BackgroundCall[Any], *, is_read: bool, blocks_others: bool = True) -> None:
@@ -188,13 +188,17 @@ class _LateCall:
         self.call = call
         self.is_read = is_read
         self._blocks_others = blocks_others
-        self._since = time.monotonic()
-        self._retry_at = self._since + LATE_RESULT_TTL_S
-        self._mounts = list_remote_mount_ids()
+        self._timed_out_at = time.monotonic()
+        self._retry_at = self._timed_out_at + LATE_RESULT_TTL_S
+        self._remote_mount_ids = list_remote_mount_ids()
 
-    def blocks(self, subject: str, request: object) -> bool:
+    def blocks_new_call(self, subject: str, request: object) -> bool:
         is_below = subject == self.subject or subject.startswith(f"{self.subject.rstrip('/')}/")
-        return self.call.ended_at is None and is_below and (self._blocks_others or self.call.request == request)
+        return (
+            self.call.ended_at is None
+            and is_below
+            and (self._blocks_others or self.call.function_and_arguments == request)
+        )
 
     def is_outdated(self, mounts: frozenset[str], now: float) -> bool:
         """Return whether this timed-out call can be forgotten.
@@ -202,7 +206,7 @@ class _LateCall:
         That is so if its result is old, or if it may wait for ever, for a file system that was unmounted.
         """
         ended_at = self.call.ended_at
-        return not self._mounts <= mounts if ended_at is None else now >= ended_at + LATE_RESULT_TTL_S
+        return not self._remote_mount_ids <= mounts if ended_at is None else now >= ended_at + LATE_RESULT_TTL_S
 
     def retry(self, now: float) -> None:
         """Start a hanging read again, after delays that double, because a link may lead elsewhere by now.
@@ -210,11 +214,11 @@ class _LateCall:
         A write is never repeated, because writes must not overlap.
         """
         if self.is_read and self.call.ended_at is None and now >= self._retry_at:
-            function, arguments = self.call.request
-            self.call, self._retry_at = BackgroundCall(function, *arguments), 2 * now - self._since
+            function, arguments = self.call.function_and_arguments
+            self.call, self._retry_at = BackgroundCall(function, *arguments), 2 * now - self._timed_out_at
 
 
-class _LateCallTracker:
+class _TimedOutCallTracker:
     """Runs calls with a timeout, and tracks those of this process that have timed out.
 
     Any thread may use it.
@@ -223,7 +227,7 @@ class _LateCallTracker:
     def __init__(self) -> None:
         self.max_timeout_s = CALL_TIMEOUT_S
         self._lock = threading.Lock()
-        self._late_calls: list[_LateCall] = []
+        self._timed_out_calls: list[_TimedOutCall] = []
         self._timeout_times: deque[float] = deque(maxlen=8)
         self._next_review_at = 0.0
 
@@ -232,12 +236,12 @@ class _LateCallTracker:
         if not is_blocked:
             call = BackgroundCall(function, *arguments)
             if self._wait_for_call(subject, call, uses_full_timeout=answered is None):
-                self._forget_late_calls(subject, call.request)
+                self._forget_timed_out_calls(subject, call.function_and_arguments)
                 return call.get_result()
             # A subject that is only slow must get to the other calls, too.
-            self._add_late_call(_LateCall(subject, call, is_read=True, blocks_others=answered is None))
+            self._add_timed_out_call(_TimedOutCall(subject, call, is_read=True, blocks_others=answered is None))
             if answered is None:
-                self._check_parents(subject)
+                self._record_unresponsive_parent(subject)
         if answered is None:
             raise UnresponsiveError(subject)
         return cast("Result", answered.get_result())
@@ -252,7 +256,7 @@ class _LateCallTracker:
         answered, is_blocked = self._find_late_result(subject, (function, arguments))
         if not is_blocked:
             # After another write, an earlier outcome says nothing about the subject.
-            self._forget_late_calls(subject)
+            self._forget_timed_out_calls(subject)
             if answered is not None and release is None:
                 return cast("Result", answered.get_result())
             call = BackgroundCall(function, *arguments)
@@ -260,8 +264,8 @@ class _LateCallTracker:
                 return call.get_result()
             if release is not None:
                 call.abandon(release)
-            self._add_late_call(_LateCall(subject, call, is_read=False))
-            self._check_parents(subject)
+            self._add_timed_out_call(_TimedOutCall(subject, call, is_read=False))
+            self._record_unresponsive_parent(subject)
         raise UnresponsiveError(subject)
 
     def _find_late_result(self, subject: str, request: object) -> tuple[BackgroundCall[Any] | None, bool]:
@@ -269,24 +273,26 @@ class _LateCallTracker:
 
         A new call must fail while an earlier one on the same subject still hangs.
         """
-        if not self._late_calls:
+        if not self._timed_out_calls:
             return None, False
         with self._lock:
-            self._review_late_calls()
+            self._review_timed_out_calls()
             # In this order: a call that ends in between is found, and not made twice.
-            is_blocked = any(each.blocks(subject, request) for each in self._late_calls)
-            equal = (each.call for each in reversed(self._late_calls) if each.subject == subject)
-            return next((each for each in equal if each.ended_at and each.request == request), None), is_blocked
+            is_blocked = any(each.blocks_new_call(subject, request) for each in self._timed_out_calls)
+            equal = (each.call for each in reversed(self._timed_out_calls) if each.subject == subject)
+            return next(
+                (each for each in equal if each.ended_at and each.function_and_arguments == request), None
+            ), is_blocked
 
-    def _review_late_calls(self) -> None:
+    def _review_timed_out_calls(self) -> None:
         if (now := time.monotonic()) >= self._next_review_at:
-            self._next_review_at, mounts = now + _REVIEW_INTERVAL_S, list_remote_mount_ids()
-            self._late_calls = [each for each in self._late_calls if not each.is_outdated(mounts, now)]
-            for each in self._late_calls:
+            self._next_review_at, mounts = now + _LATE_CALL_REVIEW_INTERVAL_S, list_remote_mount_ids()
+            self._timed_out_calls = [each for each in self._timed_out_calls if not each.is_outdated(mounts, now)]
+            for each in self._timed_out_calls:
                 each.retry(now)
 
-    def has_late_calls(self) -> bool:
-        return any(each.call.ended_at is None for each in self._late_calls)
+    def has_hanging_calls(self) -> bool:
+        return any(each.call.ended_at is None for each in self._timed_out_calls)
 
     def get_timeout_s(self) -> float:
         recent = (
@@ -294,16 +300,16 @@ class _LateCallTracker:
             if self._timeout_times
             else 0
         )
-        return self.max_timeout_s * max(_MIN_TIMEOUT_SHARE, 0.5**recent)
+        return self.max_timeout_s * max(_MIN_TIMEOUT_FRACTION, 0.5**recent)
 
     def _wait_for_call(self, subject: str, call: BackgroundCall[Any], *, uses_full_timeout: bool) -> bool:
         """Wait for a background call, and return whether it has ended in time.
 
         Time in which it works, or waits for a CPU, is no reason to give up.
         """
-        least_s = self.max_timeout_s * _MIN_TIMEOUT_SHARE
+        least_s = self.max_timeout_s * _MIN_TIMEOUT_FRACTION
         timeout_s = self.get_timeout_s() if uses_full_timeout else least_s
-        slow_s = min(timeout_s, self.max_timeout_s * _SLOW_CALL_SHARE)
+        slow_s = min(timeout_s, self.max_timeout_s * _SLOW_CALL_TIMEOUT_FRACTION)
         if call.wait(slow_s):
             return True
         # A server that answers each call just in time would take all of the caller's time, too.
@@ -316,24 +322,25 @@ class _LateCallTracker:
             self._timeout_times.append(time.monotonic())
         return has_ended
 
-    def _add_late_call(self, late: _LateCall) -> None:
+    def _add_timed_out_call(self, late: _TimedOutCall) -> None:
         with self._lock:
-            self._late_calls.append(late)
+            self._timed_out_calls.append(late)
 
-    def _forget_late_calls(self, subject: str, request: object = None) -> None:
+    def _forget_timed_out_calls(self, subject: str, request: object = None) -> None:
         """Forget the timed-out calls on a path or service that are identical to a request.
 
         Without a request, forget the timed-out writes.
         """
-        if self._late_calls:
+        if self._timed_out_calls:
             with self._lock:
-                self._late_calls = [
+                self._timed_out_calls = [
                     each
-                    for each in self._late_calls
-                    if each.subject != subject or (each.is_read if request is None else each.call.request != request)
+                    for each in self._timed_out_calls
+                    if each.subject != subject
+                    or (each.is_read if request is None else each.call.function_and_arguments != request)
                 ]
 
-    def _check_parents(self, subject: str) -> None:
+    def _record_unresponsive_parent(self, subject: str) -> None:
         """Find the highest directory above a path that does not answer, and record it as hanging.
 
         A thousand other paths may be below it.
@@ -342,7 +349,7 @@ class _LateCallTracker:
             if not is_on_root_disk(parent) and not self._wait_for_call(
                 parent, call := BackgroundCall(probe_file_system, parent), uses_full_timeout=True
             ):
-                self._add_late_call(_LateCall(parent, call, is_read=True))
+                self._add_timed_out_call(_TimedOutCall(parent, call, is_read=True))
                 return
 
 
@@ -364,7 +371,7 @@ def probe_file_system(path: str) -> None:
         return
 
 
-def read_with_timeout(subject: Subject, function: Callable[..., Result], *arguments: Any) -> Result:
+def read_with_timeout(subject: CallSubject, function: Callable[..., Result], *arguments: Any) -> Result:
     """Call a function that changes nothing, with a timeout, and return its result.
 
     While its subject is slow, that is the result of an equal call within the last `LATE_RESULT_TTL_S`.
@@ -374,11 +381,11 @@ def read_with_timeout(subject: Subject, function: Callable[..., Result], *argume
     """
     if _can_call_directly(os.fspath(subject)):
         return function(*arguments)
-    return _calls.read_with_timeout(os.fspath(subject), function, arguments)
+    return _call_tracker.read_with_timeout(os.fspath(subject), function, arguments)
 
 
 def write_with_timeout(
-    subject: Subject,
+    subject: CallSubject,
     function: Callable[..., Result],
     *arguments: Any,
     release: Callable[[Result], object] | None = None,
@@ -398,21 +405,21 @@ def write_with_timeout(
     """
     if _can_call_directly(os.fspath(subject)):
         return function(*arguments)
-    return _calls.write_with_timeout(os.fspath(subject), function, arguments, release)
+    return _call_tracker.write_with_timeout(os.fspath(subject), function, arguments, release)
 
 
 def _can_call_directly(subject: str) -> bool:
-    return threading.get_ident() in _threads.thread_ids or is_on_root_disk(subject)
+    return threading.get_ident() in _worker_pool.thread_ids or is_on_root_disk(subject)
 
 
 def get_timeout_s() -> float:
     """Return the current timeout for a `BackgroundCall`, in seconds."""
-    return _calls.get_timeout_s()
+    return _call_tracker.get_timeout_s()
 
 
-def has_late_calls() -> bool:
+def has_hanging_calls() -> bool:
     """Return whether a timed-out file system or name service call still blocks a thread."""
-    return _calls.has_late_calls()
+    return _call_tracker.has_hanging_calls()
 
 
 def set_max_timeout(seconds: float) -> None:
@@ -420,14 +427,14 @@ def set_max_timeout(seconds: float) -> None:
 
     This is for a process on which no agent depends.
     """
-    _calls.max_timeout_s = seconds
+    _call_tracker.max_timeout_s = seconds
 
 
 def _reset_after_fork() -> None:
     """Reset the worker pool and the timed-out calls in a forked child, which inherits no threads."""
-    global _threads, _calls
-    _threads, _calls = _WorkerPool(), _LateCallTracker()
+    global _worker_pool, _call_tracker
+    _worker_pool, _call_tracker = _WorkerPool(), _TimedOutCallTracker()
 
 
-_threads, _calls = _WorkerPool(), _LateCallTracker()
+_worker_pool, _call_tracker = _WorkerPool(), _TimedOutCallTracker()
 os.register_at_fork(after_in_child=_reset_after_fork)

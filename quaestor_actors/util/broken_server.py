@@ -14,7 +14,7 @@ import traceback
 _GRPC_MAIN_LOOP_NAME = "_server_main_loop"
 
 
-def is_broken_by_client(error: BaseException | None) -> bool:
+def is_server_killed_by_request(error: BaseException | None) -> bool:
     """Return whether an unhandled error on the event loop means that a request crashed a gRPC server."""
     if not isinstance(error, UnicodeDecodeError):
         return False

@@ -5,8 +5,8 @@ from __future__ import annotations
 from datetime import datetime
 
 from quaestor_actors.util.bounded import UnresponsiveError
-from quaestor_actors.util.pem import parse_certified_key
-from quaestor_actors.util.secret_file import UNCHECKED_RULES, load_secret
+from quaestor_actors.util.pem import parse_certificate_with_key
+from quaestor_actors.util.secret_file import UNCHECKED_FILE_RULES, load_secret
 
 _last_validity_by_file: dict[str, tuple[datetime, datetime]] = {}
 """The last validity period that was read from each certificate file.
@@ -15,7 +15,7 @@ That certificate stays in use while its file does not answer.
 """
 
 
-def read_validity(chain: str, key: str) -> tuple[datetime, datetime] | None:
+def read_validity_period(chain: str, key: str) -> tuple[datetime, datetime] | None:
     """Return the start and end of a certificate's validity, or None if the certificate is unusable.
 
     The code that uses the certificate reports that error.
@@ -25,7 +25,9 @@ def read_validity(chain: str, key: str) -> tuple[datetime, datetime] | None:
         key: the path of its private key, which tells the certificate among others in the file.
     """
     try:
-        own = parse_certified_key(load_secret(chain, UNCHECKED_RULES), load_secret(key, UNCHECKED_RULES)).certificate
+        own = parse_certificate_with_key(
+            load_secret(chain, UNCHECKED_FILE_RULES), load_secret(key, UNCHECKED_FILE_RULES)
+        ).certificate
         _last_validity_by_file[chain] = own.not_valid_before_utc, own.not_valid_after_utc
     except UnresponsiveError:
         return _last_validity_by_file.get(chain)

@@ -15,7 +15,7 @@ from pathlib import Path
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.bounded import UnresponsiveError
 
-_CWD_SUBJECT = "the current directory"
+_CWD_DESCRIPTION = "the current directory"
 """The words that stand for the current directory, in place of a path, in calls with a timeout.
 
 After `umount -l` it has no path, and even to ask for one waits for its file system.
@@ -34,14 +34,14 @@ def find_current_directory() -> Path:
     if is_plain and _is_current_directory(named):
         return Path(named)
     try:
-        return bounded.read_with_timeout(_CWD_SUBJECT, Path.cwd)
+        return bounded.read_with_timeout(_CWD_DESCRIPTION, Path.cwd)
     except (FileNotFoundError, UnresponsiveError):
         return Path(named if is_plain else os.sep)
 
 
 def _is_current_directory(named: str) -> bool:
     try:
-        return os.path.samestat(paths.stat(named), bounded.read_with_timeout(_CWD_SUBJECT, os.stat, os.curdir))
+        return os.path.samestat(paths.stat(named), bounded.read_with_timeout(_CWD_DESCRIPTION, os.stat, os.curdir))
     except OSError:
         return False
 
@@ -100,7 +100,7 @@ def substitute_link_targets(text: str, links: Mapping[str, str]) -> str:
     return re.sub(rf"(?<![\w./-])(?:{names})(?![\w.-])", lambda found: links[found[0]], text)
 
 
-def find_release(directory: Path, *named: str | None, links: Mapping[str, str]) -> str | None:
+def find_release_directory(directory: Path, *named: str | None, links: Mapping[str, str]) -> str | None:
     """Return the real directory of the deployed release to which a configuration belongs.
 
     That is the target of the link that leads both to the configuration and to a path that it names.
@@ -133,7 +133,7 @@ def remember_current_directory(name: Path) -> None:
     """
     global _remembered_cwd  # noqa: PLW0603 - actors are forked without arguments of ours
     with contextlib.suppress(OSError):
-        _remembered_cwd = str(name), bounded.read_with_timeout(_CWD_SUBJECT, os.stat, os.curdir)
+        _remembered_cwd = str(name), bounded.read_with_timeout(_CWD_DESCRIPTION, os.stat, os.curdir)
 
 
 def find_replaced_cwd() -> str | None:

@@ -30,7 +30,7 @@ class _MountTable:
     """The mount points of the file systems that may hang while the root file system works."""
     remote_mount_points: frozenset[str]
     """The mount points of the file systems that another machine or process serves."""
-    remote_ids: frozenset[str]
+    remote_mount_ids: frozenset[str]
     in_memory_devices: frozenset[str]
     """The devices of the file systems in memory, as `major:minor`."""
 
@@ -82,7 +82,7 @@ def _parse_mountinfo(text: str) -> _MountTable:
     return _MountTable(
         non_root_mount_points=frozenset(place for _, place, _ in separate),
         remote_mount_points=frozenset(place for _, place in remote),
-        remote_ids=frozenset(number for number, _ in remote),
+        remote_mount_ids=frozenset(number for number, _ in remote),
         in_memory_devices=frozenset(device for _, device, _, kind in mounts if kind in _IN_MEMORY_FS_TYPES),
     )
 
@@ -90,13 +90,13 @@ def _parse_mountinfo(text: str) -> _MountTable:
 def list_remote_mount_ids() -> frozenset[str]:
     """Return an id for each mount that another machine or process serves."""
     table = _table_cache.read()
-    return frozenset() if table is None else table.remote_ids
+    return frozenset() if table is None else table.remote_mount_ids
 
 
 def is_remote(path: Path) -> bool:
     """Return whether a path leads through a mount that another machine or process serves."""
     table = _table_cache.read()
-    return table is not None and _leads_through(str(path.absolute()), table.remote_mount_points)
+    return table is not None and _passes_through_mount_point(str(path.absolute()), table.remote_mount_points)
 
 
 def may_be_in_memory(device: int) -> bool:
@@ -111,7 +111,11 @@ def may_be_in_memory(device: int) -> bool:
 def is_on_root_disk(path: str) -> bool:
     """Return whether every component of an absolute path is on the root file system or in memory."""
     table = _table_cache.read()
-    return table is not None and path.startswith("/") and not _leads_through(path, table.non_root_mount_points)
+    return (
+        table is not None
+        and path.startswith("/")
+        and not _passes_through_mount_point(path, table.non_root_mount_points)
+    )
 
 
 def is_on_same_mount(pid: int, descriptor: int, path: Path) -> bool:
@@ -135,24 +139,27 @@ def _read_mount_id(process: int | str, descriptor: int) -> bytes:
         return file.read(4096).partition(b"mnt_id:")[2].partition(b"\n")[0]
 
 
-def _leads_through(path: str, places: frozenset[str]) -> bool:
+def _passes_through_mount_point(path: str, places: frozenset[str]) -> bool:
     """Return whether a path passes through one of these mount points, following its symlinks.
 
     The links are followed as the kernel does.
     """
-    reached, ahead, links = "", path.split("/")[::-1], 0
+    reached_path, ahead, links = "", path.split("/")[::-1], 0
     while places and ahead and links < _MAX_SYMLINKS:
         if (name := ahead.pop()) in {"", os.curdir}:
             continue
-        parent, reached = reached, reached.rpartition("/")[0] if name == os.pardir else f"{reached}/{name}"
-        if reached in places:
+        parent, reached_path = (
+            reached_path,
+            reached_path.rpartition("/")[0] if name == os.pardir else f"{reached_path}/{name}",
+        )
+        if reached_path in places:
             return True
         try:
-            target = os.readlink(reached)  # noqa: PTH115 - a start follows a dozen paths
+            target = os.readlink(reached_path)  # noqa: PTH115 - a start follows a dozen paths
         except (OSError, ValueError):
             continue
         ahead += target.split("/")[::-1]
-        reached, links = "" if target.startswith("/") else parent, links + 1
+        reached_path, links = "" if target.startswith("/") else parent, links + 1
     return False
 
 

@@ -55,7 +55,7 @@ def resolve_symlinks(path: os.PathLike[str] | str) -> str:
     return str(bounded.read_with_timeout(path, os.path.realpath, path))
 
 
-def open_regular(path: os.PathLike[str] | str) -> BinaryIO:
+def open_regular_file(path: os.PathLike[str] | str) -> BinaryIO:
     """Open a regular file for reading.
 
     A pipe or a device of that name counts as missing, because reading it might block.
@@ -81,9 +81,9 @@ def describe_glob_subject(pattern: str) -> str:
     return f"the pattern {pattern}" if any(each in pattern for each in "*?[") else pattern
 
 
-def read_regular(path: os.PathLike[str] | str) -> bytes:
-    """Return the content of a regular file, which is opened as by `open_regular`."""
-    with open_regular(path) as file:
+def read_regular_file(path: os.PathLike[str] | str) -> bytes:
+    """Return the content of a regular file, which is opened as by `open_regular_file`."""
+    with open_regular_file(path) as file:
         return file.read()
 
 

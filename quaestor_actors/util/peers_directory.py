@@ -6,8 +6,8 @@ import os
 import pwd
 from collections.abc import Mapping
 
-DIRECTORY_VARIABLE = "QUAESTOR_PEERS_DIR"
-SOCKET_NAME = "socket"
+PEERS_DIRECTORY_VARIABLE = "QUAESTOR_PEERS_DIR"
+CONTROL_SOCKET_NAME = "socket"
 
 
 def find_peers_directory(environ: Mapping[str, str]) -> str:
@@ -16,7 +16,7 @@ def find_peers_directory(environ: Mapping[str, str]) -> str:
     It is QUAESTOR_PEERS_DIR if that is set, and otherwise among the files of this user that survive a reboot. It does
     not depend on a login session, so services, cron and terminals all find the same daemon.
     """
-    if chosen := environ.get(DIRECTORY_VARIABLE):
+    if chosen := environ.get(PEERS_DIRECTORY_VARIABLE):
         return os.path.abspath(chosen)  # noqa: PTH100 - services do not need pathlib
     if os.geteuid() == 0:
         return "/var/lib/quaestor-peers"
@@ -27,12 +27,12 @@ def find_peers_directory(environ: Mapping[str, str]) -> str:
     return f"{environ.get('TMPDIR', '/tmp')}/quaestor-peers-{os.geteuid()}"  # noqa: S108 - only its owner can use it
 
 
-def has_socket(directory: str) -> bool:
+def has_control_socket(directory: str) -> bool:
     """Return whether a directory has the control socket of a peers daemon.
 
     The result is False if this user cannot enter the directory.
     """
-    return os.path.exists(f"{directory}/{SOCKET_NAME}")  # noqa: PTH110 - `Path.exists` raises errors of unusable directories
+    return os.path.exists(f"{directory}/{CONTROL_SOCKET_NAME}")  # noqa: PTH110 - `Path.exists` raises errors of unusable directories
 
 
 def _find_home_directory(environ: Mapping[str, str]) -> str:

@@ -41,7 +41,7 @@ _SUPPORTED_CURVES = (ec.SECP256R1, ec.SECP384R1)
 _CERTIFICATE_LABELS: Final = ("CERTIFICATE", "X509 CERTIFICATE", "TRUSTED CERTIFICATE")
 _KEY_LABELS: Final = ("PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY")
 
-_BEGIN_PREFIX: Final = "-----BEGIN "
+_PEM_BEGIN_PREFIX: Final = "-----BEGIN "
 _BOUNDARY_LINE: Final = re.compile(rb"-----(BEGIN|END) [A-Z0-9 ]+-----[ \t\r]*")
 _INVISIBLE_CHARACTERS: Final = re.compile("[\\s\ufeff\u200b]+")
 
@@ -73,7 +73,7 @@ class UnusablePemError(ValueError):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CertifiedKey:
+class CertificateWithKey:
     """A certificate with its chain and private key, in standard PEM that every parser accepts."""
 
     certificate: x509.Certificate
@@ -95,7 +95,7 @@ class CaBundle:
     """
 
 
-def parse_certified_key(chain: bytes, key: bytes) -> CertifiedKey:
+def parse_certificate_with_key(chain: bytes, key: bytes) -> CertificateWithKey:
     """Return the certificate to which a key belongs, with the rest of its chain.
 
     Args:
@@ -118,20 +118,20 @@ def parse_certified_key(chain: bytes, key: bytes) -> CertifiedKey:
         keys = []
     own = next(((leaf, secret) for leaf in certificates for secret in keys if _matches_key(leaf, secret)), None)
     leaf = certificates[0] if own is None else own[0]
-    if not _is_of_usable_kind(leaf):
+    if not _has_supported_key_type(leaf):
         raise UnusablePemError(PemProblem.UNUSABLE_KIND)
-    if not may_sign(leaf) and leaf.public_key_algorithm_oid == PublicKeyAlgorithmOID.EC_PUBLIC_KEY:
+    if not allows_digital_signature(leaf) and leaf.public_key_algorithm_oid == PublicKeyAlgorithmOID.EC_PUBLIC_KEY:
         raise UnusablePemError(PemProblem.NOT_FOR_SIGNING)
     if own is None:
         raise UnusablePemError(PemProblem.OTHER_KEY if keys else PemProblem.NO_KEY)
-    return CertifiedKey(
+    return CertificateWithKey(
         certificate=leaf,
         chain=b"".join(each.public_bytes(Encoding.PEM) for each in _order_chain(leaf, certificates)),
         key=own[1].private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()),
     )
 
 
-def may_sign(leaf: x509.Certificate) -> bool:
+def allows_digital_signature(leaf: x509.Certificate) -> bool:
     """Return whether a certificate allows digital signatures, which begin every TLS connection today."""
     try:
         return leaf.extensions.get_extension_for_class(x509.KeyUsage).value.digital_signature
@@ -162,7 +162,7 @@ def parse_ca_bundle(content: bytes) -> CaBundle:
     )
 
 
-def has_strict_form(content: bytes) -> bool:
+def is_strict_pem(content: bytes) -> bool:
     """Return whether each BEGIN and END marker of a PEM file is on a line of its own.
 
     Strict parsers such as Go's require that.
@@ -177,7 +177,7 @@ def _iter_der_blocks(content: bytes, labels: Sequence[str]) -> Iterator[bytes]:
     Raises:
         ValueError: a block is damaged.
     """
-    _, *blocks = _decode_text(content).split(_BEGIN_PREFIX)
+    _, *blocks = _decode_text(content).split(_PEM_BEGIN_PREFIX)
     if not blocks and content[:1] == _DER_SEQUENCE_TAG:
         yield content
     for block in blocks:
@@ -232,7 +232,7 @@ def _order_chain(leaf: x509.Certificate, certificates: Sequence[x509.Certificate
         yield last
 
 
-def _is_of_usable_kind(leaf: x509.Certificate) -> bool:
+def _has_supported_key_type(leaf: x509.Certificate) -> bool:
     if leaf.public_key_algorithm_oid == PublicKeyAlgorithmOID.RSAES_PKCS1_v1_5:
         return True
     if leaf.public_key_algorithm_oid != PublicKeyAlgorithmOID.EC_PUBLIC_KEY:

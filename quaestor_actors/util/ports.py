@@ -155,7 +155,7 @@ def holder_of(port: int, *, address: str | None = None, protocol: str = "tcp") -
     return PortHolder(pid=None, description="a process of another user")
 
 
-def describe_taken_port(owner: str, key: str, host: str, port: int) -> str:
+def describe_port_conflict(owner: str, key: str, host: str, port: int) -> str:
     """Return the message about a port that another process uses.
 
     Args:

@@ -25,10 +25,10 @@ from typing import NamedTuple
 
 from quaestor_actors.util import system_calls
 
-PACKAGE = "quaestor_actors"
+PACKAGE_NAME = "quaestor_actors"
 PACKAGE_DIRECTORY = str(Path(__file__).parents[1])
 _TEMP_DIRECTORY_ON_DISK = "/var/tmp"  # noqa: S108 - the file has no name
-_RUN_FROM_ARCHIVE = (
+_RUN_FROM_ARCHIVE_SCRIPT = (
     "import runpy, sys; sys.path.insert(0, sys.argv.pop(1)); "
     "runpy.run_module(sys.argv.pop(1), run_name='__main__', alter_sys=True)"
 )
@@ -41,21 +41,21 @@ class Installation(NamedTuple):
     """An installation of quaestor: the package's directory, with checksums of its files at one moment."""
 
     directory: str
-    stamps: int
+    metadata_checksum: int
     """A checksum of the inodes, sizes and change times of the package's files.
 
     It is quick to compare.
     """
-    content: int
+    content_checksum: int
     """A checksum of the files' names and contents. It stays the same if the same version is reinstalled."""
 
     def is_replaced(self) -> bool:
         """Return whether the package's files have been changed or removed since the checksums were taken."""
         try:
             stamps = _list_files(self.directory)
-            if _compute_stamps_checksum(stamps) == self.stamps:
+            if _compute_stamps_checksum(stamps) == self.metadata_checksum:
                 return False
-            return _compute_content_checksum(_read_files(self.directory, stamps)) != self.content
+            return _compute_content_checksum(_read_files(self.directory, stamps)) != self.content_checksum
         except PermissionError:
             # This user cannot tell.
             return False
@@ -67,7 +67,7 @@ class _PackageCopy:
     """A private copy of the package's files, which also serves imports as a `sys.meta_path` finder."""
 
     def __init__(self) -> None:
-        self.stamps = _list_files(PACKAGE_DIRECTORY)
+        self.stamps_by_name = _list_files(PACKAGE_DIRECTORY)
         self._slices_by_name: dict[str, slice] = {}
         try:
             # On a disk it takes no memory.
@@ -76,7 +76,7 @@ class _PackageCopy:
             )
         except OSError:
             content = self._copy_files_into(system_calls.memfd_create("quaestor-code"))
-        self.installation = Installation(PACKAGE_DIRECTORY, _compute_stamps_checksum(self.stamps), content)
+        self.installation = Installation(PACKAGE_DIRECTORY, _compute_stamps_checksum(self.stamps_by_name), content)
 
     def _copy_files_into(self, descriptor: int) -> int:
         """Concatenate the package's files into one empty file, and return the checksum of their content."""
@@ -84,32 +84,32 @@ class _PackageCopy:
 
             def copy() -> Iterator[tuple[str, bytes]]:
                 end = 0
-                for name, content in _read_files(PACKAGE_DIRECTORY, self.stamps):
+                for name, content in _read_files(PACKAGE_DIRECTORY, self.stamps_by_name):
                     self._slices_by_name[name] = slice(end, end := end + file.write(content))
                     yield name, content
 
             checksum = _compute_content_checksum(copy())
             file.flush()
             # A fork keeps the mapping, also if it closes all descriptors.
-            self._bytes = mmap.mmap(descriptor, 0, access=mmap.ACCESS_READ)
+            self._mapped_content = mmap.mmap(descriptor, 0, access=mmap.ACCESS_READ)
         return checksum
 
     def read(self, name: str) -> bytes:
-        return self._bytes[self._slices_by_name[name]]
+        return self._mapped_content[self._slices_by_name[name]]
 
     def is_unchanged_on_disk(self, name: str) -> bool:
         try:
-            return _build_stamp(Path(PACKAGE_DIRECTORY, name).stat()) == self.stamps[name]
+            return _build_stamp(Path(PACKAGE_DIRECTORY, name).stat()) == self.stamps_by_name[name]
         except OSError:
             return False
 
     def find_spec(
         self, module: str, _path: Sequence[str] | None, _target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        if module.startswith(f"{PACKAGE}."):
-            stem = module.removeprefix(f"{PACKAGE}.").replace(".", "/")
+        if module.startswith(f"{PACKAGE_NAME}."):
+            stem = module.removeprefix(f"{PACKAGE_NAME}.").replace(".", "/")
             for name in (f"{stem}/__init__.py", f"{stem}.py"):
-                if name in self.stamps:
+                if name in self.stamps_by_name:
                     loader = _PackageCopyLoader(module, name, self)
                     return spec_from_file_location(module, loader.path, loader=loader)
         return None
@@ -137,7 +137,7 @@ class _PackageCopyLoader(SourceFileLoader):
 
 def keep_package_copy() -> None:
     """Copy the package's files for later imports, unless this process has a copy already."""
-    if _find_copy() is None:
+    if _find_package_copy() is None:
         try:
             sys.meta_path.insert(0, _PackageCopy())
         except OSError as error:
@@ -148,7 +148,7 @@ def keep_package_copy() -> None:
 
 def release_package_copy() -> None:
     """Stop importing from the copy of the package, and use the installed files from now on."""
-    if (copy := _find_copy()) is not None:
+    if (copy := _find_package_copy()) is not None:
         sys.meta_path.remove(copy)
         # Its descriptor may have been closed, and its number used again: the mapping must not close that.
         _released_copies.append(copy)
@@ -159,7 +159,7 @@ _released_copies: list[_PackageCopy] = []
 
 def get_running_installation() -> Installation | None:
     """Return the installation that this process runs, or None if it has made no copy of the package."""
-    copy = _find_copy()
+    copy = _find_package_copy()
     return None if copy is None else copy.installation
 
 
@@ -171,10 +171,10 @@ def is_replaced() -> bool:
 
 def read_files(directory: str) -> dict[str, bytes]:
     """Return the files in a directory of the package, such as `web/page`, by their names."""
-    if (copy := _find_copy()) is None:
+    if (copy := _find_package_copy()) is None:
         return dict(_read_files(f"{PACKAGE_DIRECTORY}/{directory}", _list_files(f"{PACKAGE_DIRECTORY}/{directory}")))
     start = f"{directory}/"
-    return {name.removeprefix(start): copy.read(name) for name in copy.stamps if name.startswith(start)}
+    return {name.removeprefix(start): copy.read(name) for name in copy.stamps_by_name if name.startswith(start)}
 
 
 def build_module_command(module: str) -> list[str]:
@@ -182,10 +182,10 @@ def build_module_command(module: str) -> list[str]:
 
     The program does not import from its current directory. It must finish its imports before this process ends.
     """
-    if (copy := _find_copy()) is not None and copy.installation.is_replaced():
+    if (copy := _find_package_copy()) is not None and copy.installation.is_replaced():
         # Without memory or descriptors for the archive, the installed version is the best that there is.
         with contextlib.suppress(OSError):
-            return [sys.executable, "-P", "-c", _RUN_FROM_ARCHIVE, _write_archive(copy, os.getpid()), module]
+            return [sys.executable, "-P", "-c", _RUN_FROM_ARCHIVE_SCRIPT, _write_archive(copy, os.getpid()), module]
     return [sys.executable, "-P", "-m", module]
 
 
@@ -196,12 +196,12 @@ def _write_archive(copy: _PackageCopy, pid: int) -> str:
 
     descriptor = system_calls.memfd_create("quaestor-code.zip")
     with os.fdopen(descriptor, "w+b", closefd=False) as file, zipfile.ZipFile(file, "w") as archive:
-        for name in copy.stamps:
-            archive.writestr(zipfile.ZipInfo(f"{PACKAGE}/{name}"), copy.read(name))
+        for name in copy.stamps_by_name:
+            archive.writestr(zipfile.ZipInfo(f"{PACKAGE_NAME}/{name}"), copy.read(name))
     return f"/proc/{pid}/fd/{descriptor}"
 
 
-def _find_copy() -> _PackageCopy | None:
+def _find_package_copy() -> _PackageCopy | None:
     return next((each for each in sys.meta_path if isinstance(each, _PackageCopy)), None)
 
 

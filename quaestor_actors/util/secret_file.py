@@ -24,7 +24,7 @@ _MAX_LINKS: Final = 40
 """The maximum number of symlinks that Linux follows in a path; see path_resolution(7)."""
 
 
-class FileFlaw(Flag):
+class SecretFileFlaw(Flag):
     """A way in which a secret file's owner, mode or type is less safe than a private regular file.
 
     The standard is a regular file of this user with mode 600.
@@ -50,50 +50,62 @@ class SecretFileRules:
     Each kind of file has its own. A flaw that is neither refused nor allowed gives a warning.
     """
 
-    refused_flaws: FileFlaw = FileFlaw.NONE
-    allowed_flaws: FileFlaw = FileFlaw.NONE
+    refused_flaws: SecretFileFlaw = SecretFileFlaw.NONE
+    allowed_flaws: SecretFileFlaw = SecretFileFlaw.NONE
 
 
-_ALL_FLAWS: Final = ~FileFlaw.NONE
-_LINK_FLAWS: Final = FileFlaw.LINK | FileFlaw.FOREIGN_LINK
+_ALL_FLAWS: Final = ~SecretFileFlaw.NONE
+_LINK_FLAWS: Final = SecretFileFlaw.LINK | SecretFileFlaw.FOREIGN_LINK
 _SHARED_ACCESS_FLAWS: Final = (
-    FileFlaw.GROUP_ACCESS | FileFlaw.PUBLIC_READ | FileFlaw.PUBLIC_WRITE | FileFlaw.PUBLIC_EXECUTE
+    SecretFileFlaw.GROUP_ACCESS
+    | SecretFileFlaw.PUBLIC_READ
+    | SecretFileFlaw.PUBLIC_WRITE
+    | SecretFileFlaw.PUBLIC_EXECUTE
 )
 
-PRIVATE_RULES: Final = SecretFileRules(refused_flaws=_ALL_FLAWS)
+PRIVATE_FILE_RULES: Final = SecretFileRules(refused_flaws=_ALL_FLAWS)
 """The permission rules for `cookieFile`, `tokensFile` and `secretsFile`, which refuse every flaw.
 
 They apply when a configuration is read.
 """
-COOKIE_RULES: Final = SecretFileRules(refused_flaws=~FileFlaw.NO_OWNER_READ, allowed_flaws=FileFlaw.NO_OWNER_READ)
+COOKIE_FILE_RULES: Final = SecretFileRules(
+    refused_flaws=~SecretFileFlaw.NO_OWNER_READ, allowed_flaws=SecretFileFlaw.NO_OWNER_READ
+)
 """The permission rules for a cookie file, which apply whenever the cookie is used."""
-REPLACED_FILE_RULES: Final = SecretFileRules(
-    refused_flaws=FileFlaw.FOREIGN_LINK | FileFlaw.FOREIGN_OWNER | FileFlaw.PUBLIC_WRITE
+RELOADED_SECRET_FILE_RULES: Final = SecretFileRules(
+    refused_flaws=SecretFileFlaw.FOREIGN_LINK | SecretFileFlaw.FOREIGN_OWNER | SecretFileFlaw.PUBLIC_WRITE
 )
 """The permission rules for `tokensFile` and `secretsFile` when a running cluster reads them again.
 
 These files keep working unless another user controls their content.
 """
-ENV_FILE_RULES: Final = SecretFileRules(refused_flaws=~_LINK_FLAWS, allowed_flaws=FileFlaw.LINK)
+ENV_FILE_RULES: Final = SecretFileRules(refused_flaws=~_LINK_FLAWS, allowed_flaws=SecretFileFlaw.LINK)
 """The permission rules for an `envFile`.
 
 It may be a link, because releases usually link to a shared file.
 """
-PASSWORD_RULES: Final = SecretFileRules(refused_flaws=_SHARED_ACCESS_FLAWS, allowed_flaws=FileFlaw.NO_OWNER_READ)
+PASSWORD_FILE_RULES: Final = SecretFileRules(
+    refused_flaws=_SHARED_ACCESS_FLAWS, allowed_flaws=SecretFileFlaw.NO_OWNER_READ
+)
 """The permission rules for `storePasswordFile`, which apply when a configuration is read."""
-PASSWORD_IN_USE_RULES: Final = SecretFileRules(allowed_flaws=FileFlaw.NO_OWNER_READ)
+PASSWORD_FILE_LOGIN_RULES: Final = SecretFileRules(allowed_flaws=SecretFileFlaw.NO_OWNER_READ)
 """The permission rules for etcd's password file, which apply at each login.
 
 They also apply to the password file of a group.
 """
-PRIVATE_KEY_RULES: Final = SecretFileRules(
-    allowed_flaws=~(FileFlaw.FOREIGN_LINK | FileFlaw.FOREIGN_OWNER | FileFlaw.PUBLIC_READ | FileFlaw.PUBLIC_WRITE)
+PRIVATE_KEY_FILE_RULES: Final = SecretFileRules(
+    allowed_flaws=~(
+        SecretFileFlaw.FOREIGN_LINK
+        | SecretFileFlaw.FOREIGN_OWNER
+        | SecretFileFlaw.PUBLIC_READ
+        | SecretFileFlaw.PUBLIC_WRITE
+    )
 )
 """The permission rules for the file of a private key.
 
 certbot and Kubernetes renew keys behind links. systemd and Debian share root's keys by an ACL or a group.
 """
-UNCHECKED_RULES: Final = SecretFileRules(allowed_flaws=_ALL_FLAWS)
+UNCHECKED_FILE_RULES: Final = SecretFileRules(allowed_flaws=_ALL_FLAWS)
 """The permission rules that allow every flaw, for files that need no protection by quaestor.
 
 These are public certificates, and files that are only compared or are another program's.
@@ -130,15 +142,15 @@ def read_secret_file(path: os.PathLike[str] | str, rules: SecretFileRules, *, ma
         RefusedFileError: it has a flaw that the rules refuse, or this user may not read it.
         OSError: it is missing, cannot be reached or read, or does not answer.
     """
-    return bounded.read_with_timeout(path, _check_and_read, os.fspath(path), rules, max_bytes)
+    return bounded.read_with_timeout(path, _check_and_read_file, os.fspath(path), rules, max_bytes)
 
 
-def _check_and_read(name: str, rules: SecretFileRules, max_bytes: int) -> SecretFile:
+def _check_and_read_file(name: str, rules: SecretFileRules, max_bytes: int) -> SecretFile:
     # O_PATH names a file without opening it. The file stays the same, whatever happens to its path.
     handle = os.open(name, os.O_PATH | os.O_NOFOLLOW)
     try:
         status = os.fstat(handle)
-        flaws: dict[FileFlaw, str] = {}
+        flaws: dict[SecretFileFlaw, str] = {}
         if stat.S_ISLNK(status.st_mode):
             flaws |= _find_link_flaws(name)
             _raise_on_refused_flaw(flaws, rules)
@@ -167,7 +179,7 @@ def load_secret(path: os.PathLike[str] | str, rules: SecretFileRules, *, max_byt
     return file.content
 
 
-def describe_failure(path: os.PathLike[str] | str, error: OSError) -> str:
+def describe_read_error(path: os.PathLike[str] | str, error: OSError) -> str:
     """Return why a file could not be read, with its path."""
     is_named = isinstance(error, RefusedFileError | bounded.UnresponsiveError)
     return str(error) if is_named else f"{path} cannot be read: {error.strerror}"
@@ -178,40 +190,40 @@ def _warn_once(warning: str) -> None:
     _log.warning("%s", warning)
 
 
-def _find_link_flaws(name: str) -> Iterator[tuple[FileFlaw, str]]:
+def _find_link_flaws(name: str) -> Iterator[tuple[SecretFileFlaw, str]]:
     """Yield the flaws of a link, and of each link to which it leads."""
     link = Path(name)
     for _ in range(_MAX_LINKS):
         if not link.is_symlink():
             return
         if link.lstat().st_uid in {0, os.geteuid()}:
-            yield FileFlaw.LINK, f"{name} is a link; name the file itself"
+            yield SecretFileFlaw.LINK, f"{name} is a link; name the file itself"
         else:
             which = f"{name} is a link" if link == Path(name) else f"{name} leads to the link {link}"
-            yield FileFlaw.FOREIGN_LINK, f"{which} that belongs to another user; name the file itself"
+            yield SecretFileFlaw.FOREIGN_LINK, f"{which} that belongs to another user; name the file itself"
         link = link.parent / link.readlink()
 
 
-def _find_file_flaws(name: str, status: os.stat_result, rules: SecretFileRules) -> Iterator[tuple[FileFlaw, str]]:
+def _find_file_flaws(name: str, status: os.stat_result, rules: SecretFileRules) -> Iterator[tuple[SecretFileFlaw, str]]:
     quoted, mode = shlex.quote(name), status.st_mode
     if status.st_uid != os.geteuid():
-        flaw = FileFlaw.FOREIGN_OWNER if status.st_uid else FileFlaw.ROOT_OWNER
+        flaw = SecretFileFlaw.FOREIGN_OWNER if status.st_uid else SecretFileFlaw.ROOT_OWNER
         yield flaw, f"{name} belongs to another user; run as root: chown {os.geteuid()} {quoted}"
     for flaw, bits, access in (
-        (FileFlaw.GROUP_ACCESS, stat.S_IRWXG, "access"),
-        (FileFlaw.PUBLIC_READ, stat.S_IROTH, "read"),
-        (FileFlaw.PUBLIC_WRITE, stat.S_IWOTH, "overwrite"),
-        (FileFlaw.PUBLIC_EXECUTE, stat.S_IXOTH, "execute"),
+        (SecretFileFlaw.GROUP_ACCESS, stat.S_IRWXG, "access"),
+        (SecretFileFlaw.PUBLIC_READ, stat.S_IROTH, "read"),
+        (SecretFileFlaw.PUBLIC_WRITE, stat.S_IWOTH, "overwrite"),
+        (SecretFileFlaw.PUBLIC_EXECUTE, stat.S_IXOTH, "execute"),
     ):
-        if mode & bits and FileFlaw.GROUP_ACCESS in rules.allowed_flaws:
+        if mode & bits and SecretFileFlaw.GROUP_ACCESS in rules.allowed_flaws:
             yield flaw, f"every user of this machine can {access} {name}; run: chmod o= {quoted}"
         elif mode & bits:
             yield flaw, f"users other than its owner can access {name}; run: chmod 600 {quoted}"
     if not mode & stat.S_IRUSR:
-        yield FileFlaw.NO_OWNER_READ, f"its owner cannot read {name}; run: chmod 600 {quoted}"
+        yield SecretFileFlaw.NO_OWNER_READ, f"its owner cannot read {name}; run: chmod 600 {quoted}"
 
 
-def _raise_on_refused_flaw(flaws: dict[FileFlaw, str], rules: SecretFileRules) -> None:
+def _raise_on_refused_flaw(flaws: dict[SecretFileFlaw, str], rules: SecretFileRules) -> None:
     for flaw, message in flaws.items():
         if flaw in rules.refused_flaws:
             raise RefusedFileError(message)

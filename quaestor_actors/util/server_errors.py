@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import grpc
 
-SERVER_ERRORS = frozenset(
+SERVER_ERROR_CODES = frozenset(
     (
         grpc.StatusCode.UNKNOWN,
         grpc.StatusCode.DEADLINE_EXCEEDED,

@@ -13,7 +13,7 @@ import os
 
 _P_PIDFD = 3
 _MFD_CLOEXEC, _MFD_NOEXEC_SEAL = 0x1, 0x8
-_PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434
+_SYS_PIDFD_SEND_SIGNAL, _SYS_PIDFD_OPEN = 424, 434
 """The system call numbers of pidfd_send_signal and pidfd_open.
 
 They hold on all CPUs but Alpha and MIPS, for which no such Python is built.
@@ -32,7 +32,7 @@ def pidfd_open(pid: int) -> int:
         ProcessLookupError: no process has this pid. A thread may have it as its id.
     """
     try:
-        return os.pidfd_open(pid) if hasattr(os, "pidfd_open") else _call_libc("syscall", _PIDFD_OPEN, pid, 0)
+        return os.pidfd_open(pid) if hasattr(os, "pidfd_open") else _call_libc("syscall", _SYS_PIDFD_OPEN, pid, 0)
     except OSError as error:
         # Which of these a thread's id gives depends on the kernel's version.
         if error.errno in {errno.EINVAL, errno.ENOENT}:
@@ -51,10 +51,10 @@ def pidfd_send_signal(pidfd: int, number: int) -> None:
     if hasattr(signal, "pidfd_send_signal"):
         signal.pidfd_send_signal(pidfd, number)
     else:
-        _call_libc("syscall", _PIDFD_SEND_SIGNAL, pidfd, number, 0, 0)
+        _call_libc("syscall", _SYS_PIDFD_SEND_SIGNAL, pidfd, number, 0, 0)
 
 
-def require_child(pidfd: int) -> None:
+def require_child_process(pidfd: int) -> None:
     """Check that the process of a pidfd is a child of this one, without waiting for it or reaping it; see waitid(2).
 
     Raises:

@@ -20,8 +20,8 @@ from quaestor_actors.web.observer import HostObserver
 if TYPE_CHECKING:
     from quaestor_actors.web.api.server import ApiServer
 
-LISTEN_DEADLINE_S = 10.0
-STOP_DEADLINE_S = 3.0
+SERVER_START_TIMEOUT_S = 10.0
+SERVER_STOP_TIMEOUT_S = 3.0
 
 
 class ApiActor(ProcessActor):
@@ -34,8 +34,8 @@ class ApiActor(ProcessActor):
     def __init__(self) -> None:
         """Create the actor. The server is created when the `StartApi` message arrives."""
         super().__init__()
-        self._mailbox: Mailbox[Any] = self.env.make(Mailbox)
-        self._loop = self.env.make(LoopThread, name="api", on_crash=self._mailbox.post)
+        self._mailbox: Mailbox[Any] = self.env.create_adapter(Mailbox)
+        self._loop = self.env.create_adapter(LoopThread, name="api", on_crash=self._mailbox.post)
         self._pending_replies: dict[str, Future[Any]] = {}
         """The futures on which server threads wait for the root actor's replies, by request id."""
         self._is_collecting_facts = False
@@ -45,9 +45,9 @@ class ApiActor(ProcessActor):
         """Handle the root actor's messages, including its replies to the server's requests."""
         match message:
             case StartApi():
-                self._start(message, sender)
+                self._handle_start_message(message, sender)
             case StopActor():
-                self._loop.call(self._server.stop()).result(STOP_DEADLINE_S)
+                self._loop.call(self._server.stop()).result(SERVER_STOP_TIMEOUT_S)
                 self._loop.stop()
                 self.send(self.parent, ActorStopped(identity=self.identity))
                 self.end()
@@ -67,9 +67,9 @@ class ApiActor(ProcessActor):
             self._observer.wake(key)
 
     def _start_server(self) -> None:
-        self._loop.call(self._server.start()).result(LISTEN_DEADLINE_S)
+        self._loop.call(self._server.start()).result(SERVER_START_TIMEOUT_S)
 
-    def _start(self, message: StartApi, sender: ActorAddress) -> None:
+    def _handle_start_message(self, message: StartApi, sender: ActorAddress) -> None:
         self.begin(message.identity, sender)
         self.watch(self._mailbox.fd, self._drain_mailbox)
         self._loop.start()

@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NotRequired, TypedDict
 
-from quaestor_actors.operations.views.documents.listings import ActionDocument, ErrorRateFields, LogLineFields
+from quaestor_actors.operations.views.documents.listings import ErrorRateFields, LogLineFields, PlanActionDocument
 from quaestor_actors.operations.views.documents.status import (
-    ClusterFields,
+    ClusterDocumentHeader,
+    ClusterHostField,
     ConfigurationDocument,
-    HostField,
-    UsageFields,
-    VersionField,
+    ResourceUsageFields,
+    SchemaVersionField,
 )
 
 
@@ -32,7 +32,7 @@ class LogRemarkDocument(LogLineFields):
     remarks: Sequence[str]
 
 
-class GoalDocument(HostField):
+class MemberGoalDocument(ClusterHostField):
     """The JSON form of one member's progress towards the state that a request asked for."""
 
     member: str
@@ -42,27 +42,27 @@ class GoalDocument(HostField):
     reason: str
 
 
-class HostConfigurationDocument(ConfigurationDocument, HostField):
+class HostConfigurationDocument(ConfigurationDocument, ClusterHostField):
     """The JSON form of the configuration that a request has applied to one host."""
 
 
-class ChangeDocument(ClusterFields):
+class ChangeResultDocument(ClusterDocumentHeader):
     """The JSON response to a request that changes the cluster."""
 
     progress: str
-    members: Sequence[GoalDocument]
+    members: Sequence[MemberGoalDocument]
     configurations: Sequence[HostConfigurationDocument]
-    actions: NotRequired[Sequence[ActionDocument]]
+    actions: NotRequired[Sequence[PlanActionDocument]]
     error: NotRequired[str]
 
 
-class UsageSampleDocument(UsageFields):
+class UsageSampleDocument(ResourceUsageFields):
     """The JSON form of one sample of a member's CPU usage, memory and load."""
 
     at: str
 
 
-class UsageDocument(ClusterFields):
+class UsageHistoryDocument(ClusterDocumentHeader):
     """The JSON response of `/v1/usage`, with a member's resource usage over time."""
 
     span_s: float
@@ -132,7 +132,7 @@ class OverviewMemberEntry(TypedDict):
     is_changed: bool
 
 
-class OverviewUsageEntry(UsageFields, ErrorRateFields):
+class OverviewUsageEntry(ResourceUsageFields, ErrorRateFields):
     """The JSON form of one member's resource usage and error rate in `/v1/overview`."""
 
 
@@ -151,7 +151,7 @@ class OverviewLocationEntry(ErrorRateFields):
     weight: float | None
 
 
-class OverviewParts(TypedDict):
+class OverviewSections(TypedDict):
     """The sections of the `/v1/overview` document that are the same for all clients."""
 
     hosts: Sequence[OverviewHostEntry]
@@ -176,7 +176,7 @@ class OverviewDifference(TypedDict, total=False):
     locations: Mapping[str, OverviewLocationEntry | None]
 
 
-class OverviewHeaderFields(VersionField):
+class OverviewHeaderFields(SchemaVersionField):
     """The header fields of every `/v1/overview` message, whether it is complete or a difference."""
 
     is_whole: bool
@@ -192,7 +192,7 @@ class TokenDocument(TypedDict):
     agents: Sequence[str]
 
 
-class OverviewDocument(OverviewHeaderFields, OverviewParts):
+class OverviewDocument(OverviewHeaderFields, OverviewSections):
     """The complete JSON response of `/v1/overview`, which is also the first line of its stream."""
 
     cluster: str

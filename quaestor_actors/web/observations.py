@@ -17,20 +17,20 @@ from quaestor_actors.actors.messages.observer import (
 from quaestor_actors.actors.messages.status import StatusRequest
 from quaestor_actors.actors.messages.view import HostView
 from quaestor_actors.adapters.records import refused_configuration, runtime_directory
-from quaestor_actors.core.states import HostPresence
+from quaestor_actors.core.states import HostConnectionState
 from quaestor_actors.errors import ConflictError, NotRunningError, QuaestorError
 from quaestor_actors.operations.queries.disks import describe_disk_errors
 from quaestor_actors.operations.queries.hosts import THIS_HOST, ask_hosts
 from quaestor_actors.operations.queries.peers import fetch_groups
-from quaestor_actors.operations.views.changes import format_refusal_lines
+from quaestor_actors.operations.views.changes import format_config_error_lines
 from quaestor_actors.operations.views.peers import GroupView, explain_missing_leader, has_elections, sort_peers
 from quaestor_actors.operations.views.status import describe_killed_launcher
 from quaestor_actors.transport.running_clusters import format_launch_command
 from quaestor_actors.web.observed_host import apply_reply_to_tree
-from quaestor_actors.web.observer import LOADS_TIMEOUT_S, MEASURE_INTERVAL_S
+from quaestor_actors.web.observer import BALANCER_LOADS_TIMEOUT_S, MEASURE_INTERVAL_S
 from quaestor_actors.web.overview import HostObservation
 
-UPDATE_TIMEOUT_S = MEASURE_INTERVAL_S + LOADS_TIMEOUT_S + 1.0
+HOST_UPDATE_TIMEOUT_S = MEASURE_INTERVAL_S + BALANCER_LOADS_TIMEOUT_S + 1.0
 """The seconds to wait for a host's observer to answer a long poll.
 
 If nothing has happened, the observer answers with its next measurement.
@@ -39,22 +39,22 @@ POLL_INTERVAL_S = 1.0
 """The seconds between status polls of a host that has no observer or does not answer."""
 
 
-class HostFollower:
+class HostUpdatePoller:
     """The client that long-polls one host for updates of its status and measurements."""
 
     def __init__(self, directory: Path, name: str, *, is_own: bool) -> None:
         """Create a poller for the named host of a cluster. The name is empty in a single-host cluster."""
         self._directory = directory
         self._target_host = THIS_HOST if is_own else name
-        self._request = ObservationRequest(request_id="")
-        self._is_polled = False
-        presence = HostPresence.HERE if is_own else HostPresence.AWAITED
+        self._next_request = ObservationRequest(request_id="")
+        self._uses_fallback_polling = False
+        presence = HostConnectionState.HERE if is_own else HostConnectionState.AWAITED
         awaited = HostView(name=name, address="", state=presence.value, since=time.time(), reason="")
         self._host_state = HostObservation(view=awaited)
 
     def wait_for_update(self) -> HostObservation:
         """Wait up to a few seconds for an update from the host, and return the host's latest state."""
-        if self._is_polled:
+        if self._uses_fallback_polling:
             time.sleep(POLL_INTERVAL_S)
         try:
             self._host_state = self._fetch_update()
@@ -67,21 +67,21 @@ class HostFollower:
     def _fetch_update(self) -> HostObservation:
         hosts, answers = ask_hosts(
             self._directory,
-            {self._target_host: self._request},
-            timeout_s=UPDATE_TIMEOUT_S,
-            others_timeout_s=UPDATE_TIMEOUT_S,
+            {self._target_host: self._next_request},
+            timeout_s=HOST_UPDATE_TIMEOUT_S,
+            others_timeout_s=HOST_UPDATE_TIMEOUT_S,
         )
         view, reply = hosts[self._target_host], answers.get(self._target_host)
         if isinstance(reply, ObservationReply) and reply.observer:
             return self._apply_update(view, reply)
-        if view.state in {HostPresence.HERE, HostPresence.JOINED} or self._host_state.view.tree is None:
+        if view.state in {HostConnectionState.HERE, HostConnectionState.JOINED} or self._host_state.view.tree is None:
             # Every version answers this, and the last tree of a lost host comes with it.
             view = ask_hosts(self._directory, {self._target_host: StatusRequest(request_id="")})[0][self._target_host]
         return self._fall_back_to_polling(view)
 
     def _apply_update(self, view: HostView, reply: ObservationReply) -> HostObservation:
-        previous, self._is_polled = self._host_state, False
-        self._request = replace(self._request, observer=reply.observer, number=reply.number)
+        previous, self._uses_fallback_polling = self._host_state, False
+        self._next_request = replace(self._next_request, observer=reply.observer, number=reply.number)
         tree = apply_reply_to_tree(previous.view.tree, reply)
         return HostObservation(
             view=replace(view, name=previous.view.name, tree=tree, tree_at=time.time()),
@@ -91,8 +91,8 @@ class HostFollower:
         )
 
     def _fall_back_to_polling(self, view: HostView) -> HostObservation:
-        before, self._is_polled = self._host_state.view, True
-        self._request = ObservationRequest(request_id="")
+        before, self._uses_fallback_polling = self._host_state.view, True
+        self._next_request = ObservationRequest(request_id="")
         if not view.is_current and before.tree is not None:
             view = replace(view, tree=before.tree, tree_at=before.tree_at)
         return HostObservation(view=replace(view, name=before.name))
@@ -119,7 +119,7 @@ def collect_host_facts(directory: Path) -> HostFacts:
     is_killed = runtime_directory.find_launcher_pid(directory) is None
     warnings = [
         *([describe_killed_launcher(format_launch_command(directory))] if is_killed else []),
-        *format_refusal_lines(refused_configuration.read_refusal(directory)),
+        *format_config_error_lines(refused_configuration.read_configuration_refusal(directory)),
         *describe_disk_errors(directory),
     ]
     try:

@@ -18,63 +18,66 @@ class ObservedHost:
     def __init__(self, observer: str) -> None:
         """Create an empty host state. `observer` is an id that is unique to this process."""
         self._observer_id = observer
-        self._change_number = 0
-        self._tree: TreeView | None = None
+        self._latest_change_number = 0
+        self._tree_without_members: TreeView | None = None
         """The host's supervision tree without its members."""
         self.members: dict[str, MemberView] = {}
         self._measurement: HostMeasurement | None = None
         self._host_facts = HostFacts()
-        self._member_numbers: dict[str, int] = {}
-        self._tree_number = self._measurement_number = self._host_facts_number = 0
+        self._change_number_by_member: dict[str, int] = {}
+        self._tree_change_number = self._measurement_change_number = self._host_facts_change_number = 0
 
     def update_tree(self, tree: TreeView) -> None:
         """Store a new supervision tree of the host, including its members."""
         # The root converts the times of actors anew for each answer, so they always differ a little.
         actors = tuple(replace(each, since=0.0) for each in tree.actors if each.name.startswith("actor/"))
         rest = replace(tree, members=(), actors=actors)
-        if rest != self._tree:
-            self._tree, self._tree_number = rest, self._increment_change_number()
+        if rest != self._tree_without_members:
+            self._tree_without_members, self._tree_change_number = rest, self._increment_change_number()
         self.update_members(tree.members, removed_names=self.members.keys() - {each.member for each in tree.members})
 
     def update_members(self, members: Iterable[MemberView], *, removed_names: Iterable[str] = ()) -> None:
         """Store the members that have changed, and then delete the removed ones."""
         for each in members:
             if each != self.members.get(each.member):
-                self.members[each.member], self._member_numbers[each.member] = each, self._increment_change_number()
+                self.members[each.member], self._change_number_by_member[each.member] = (
+                    each,
+                    self._increment_change_number(),
+                )
         for name in removed_names:
             if self.members.pop(name, None) is not None:
-                del self._member_numbers[name]
-                self._tree_number = self._increment_change_number()
+                del self._change_number_by_member[name]
+                self._tree_change_number = self._increment_change_number()
 
     def update_measurement(self, measurement: HostMeasurement) -> None:
         """Store the latest measurement of the host's and the members' resource usage."""
-        self._measurement, self._measurement_number = measurement, self._increment_change_number()
+        self._measurement, self._measurement_change_number = measurement, self._increment_change_number()
 
     def update_host_facts(self, host_facts: HostFacts) -> None:
         """Store the host's warnings and peer groups, which the supervision tree does not contain."""
         if host_facts != self._host_facts:
-            self._host_facts, self._host_facts_number = host_facts, self._increment_change_number()
+            self._host_facts, self._host_facts_change_number = host_facts, self._increment_change_number()
 
-    def build_reply(self, request: ObservationRequest) -> ObservationReply | None:
+    def build_incremental_reply(self, request: ObservationRequest) -> ObservationReply | None:
         """Return a reply with the changes since the subscriber's last reply, or None if there are none."""
         known = request.number if request.observer == self._observer_id else -1
-        if self._tree is None or known == self._change_number:
+        if self._tree_without_members is None or known == self._latest_change_number:
             return None
-        is_whole = self._tree_number > known
-        changed = (self.members[name] for name, number in self._member_numbers.items() if number > known)
+        is_whole = self._tree_change_number > known
+        changed = (self.members[name] for name, number in self._change_number_by_member.items() if number > known)
         return ObservationReply(
             request_id=request.request_id,
             observer=self._observer_id,
-            number=self._change_number,
-            tree=replace(self._tree, members=tuple(self.members.values())) if is_whole else None,
+            number=self._latest_change_number,
+            tree=replace(self._tree_without_members, members=tuple(self.members.values())) if is_whole else None,
             members=() if is_whole else tuple(changed),
-            measurement=self._measurement if self._measurement_number > known else None,
-            surroundings=self._host_facts if self._host_facts_number > known else None,
+            measurement=self._measurement if self._measurement_change_number > known else None,
+            surroundings=self._host_facts if self._host_facts_change_number > known else None,
         )
 
     def _increment_change_number(self) -> int:
-        self._change_number += 1
-        return self._change_number
+        self._latest_change_number += 1
+        return self._latest_change_number
 
 
 def apply_reply_to_tree(before: TreeView | None, reply: ObservationReply) -> TreeView | None:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from quaestor_actors.actors.messages.observer import HostFacts, HostMeasurement, LeaderView
 from quaestor_actors.actors.messages.view import (
-    UNKNOWN,
+    UNKNOWN_MEMBER_STATE,
     AgentView,
     HostView,
     LoadView,
@@ -27,14 +27,18 @@ from quaestor_actors.core.location import join_address
 from quaestor_actors.core.states import (
     AgentPhase,
     ConfigurationOutcome,
-    HostPresence,
+    HostConnectionState,
 )
 from quaestor_actors.core.xds.names import build_resource_name
-from quaestor_actors.operations.views.changes import build_change_document, count_trial_members, find_first_settle_time
+from quaestor_actors.operations.views.changes import (
+    build_config_change_document,
+    count_trial_members,
+    find_first_settle_time,
+)
 from quaestor_actors.operations.views.next_step import describe_next_step
 from quaestor_actors.operations.views.problems import find_member_problems
 from quaestor_actors.operations.views.status import (
-    HostMember,
+    MemberWithHost,
     choose_summary_state,
     describe_host_differences,
     list_agent_warnings,
@@ -58,12 +62,12 @@ if TYPE_CHECKING:
         OverviewHostEntry,
         OverviewLocationEntry,
         OverviewMemberEntry,
-        OverviewParts,
         OverviewProblemEntry,
+        OverviewSections,
         OverviewUsageEntry,
     )
 
-Entry = TypeVar("Entry")
+TableEntryT = TypeVar("TableEntryT")
 
 
 class ProblemSeverity(StrEnum):
@@ -75,7 +79,7 @@ class ProblemSeverity(StrEnum):
 
 
 _SEVERITY_RANKS: Mapping[str, int] = {severity: rank for rank, severity in enumerate(ProblemSeverity)}
-_FAILED_CHANGES = frozenset({ConfigurationOutcome.ROLLED_BACK, ConfigurationOutcome.PAUSED})
+_FAILED_CONFIG_OUTCOMES = frozenset({ConfigurationOutcome.ROLLED_BACK, ConfigurationOutcome.PAUSED})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -96,14 +100,14 @@ class HostOverview:
     """The entries that one host contributes to the cluster overview."""
 
     seen: HostObservation
-    host: OverviewHostEntry
+    host_entry: OverviewHostEntry
     problems: Sequence[OverviewProblemEntry]
     members: Mapping[str, OverviewMemberEntry]
     usage: Mapping[str, OverviewUsageEntry]
     locations: Mapping[str, OverviewLocationEntry]
 
 
-def has_same_state(before: HostObservation, after: HostObservation) -> bool:
+def has_same_host_status(before: HostObservation, after: HostObservation) -> bool:
     """Return whether two updates from a host differ at most in their measurements."""
     old, new = before.view, after.view
     is_same = old.tree is new.tree and before.host_facts is after.host_facts
@@ -121,7 +125,7 @@ def build_host_overview(observation: HostObservation, now: float, before: HostOv
     is_measured_alike = before is not None and before.seen.measurement is observation.measurement
     return HostOverview(
         seen=observation,
-        host=_build_host_entry(observation),
+        host_entry=_build_host_entry(observation),
         problems=list(_iter_problems(observation, now)),
         members=_build_member_entries(observation.view, now, before),
         usage=before.usage if before is not None and is_measured_alike else _build_usage_entries(observation),
@@ -131,7 +135,7 @@ def build_host_overview(observation: HostObservation, now: float, before: HostOv
     )
 
 
-def build_overview(parts: Sequence[HostOverview]) -> OverviewParts:
+def build_overview(parts: Sequence[HostOverview]) -> OverviewSections:
     """Combine the entries of all hosts, given in configuration order, into the cluster overview."""
     views = [part.seen.view for part in parts]
     trees = [view.tree for view in views if view.is_current and view.tree is not None]
@@ -148,8 +152,8 @@ def build_overview(parts: Sequence[HostOverview]) -> OverviewParts:
         ),
     ]
     return {
-        "hosts": [part.host for part in parts],
-        "problems": sorted(problems, key=_rank_problem),
+        "hosts": [part.host_entry for part in parts],
+        "problems": sorted(problems, key=_build_problem_sort_key),
         "groups": _build_group_entries(parts),
         "members": {key: entry for part in parts for key, entry in part.members.items()},
         "usage": {key: entry for part in parts for key, entry in part.usage.items()},
@@ -157,7 +161,7 @@ def build_overview(parts: Sequence[HostOverview]) -> OverviewParts:
     }
 
 
-def diff_overviews(before: OverviewParts, after: OverviewParts) -> OverviewDifference:
+def diff_overviews(before: OverviewSections, after: OverviewSections) -> OverviewDifference:
     """Return the sections that differ between two cluster overviews."""
     found: OverviewDifference = {}
     if after["hosts"] != before["hosts"]:
@@ -175,7 +179,7 @@ def diff_overviews(before: OverviewParts, after: OverviewParts) -> OverviewDiffe
     return found
 
 
-def _diff_tables(old: Mapping[str, Entry], new: Mapping[str, Entry]) -> dict[str, Entry | None]:
+def _diff_tables(old: Mapping[str, TableEntryT], new: Mapping[str, TableEntryT]) -> dict[str, TableEntryT | None]:
     """Return the changed entries of a table, and None for each removed one."""
     changed = {key: each for key, each in new.items() if each is not old.get(key) and each != old.get(key)}
     return changed | dict.fromkeys(old.keys() - new.keys())
@@ -193,12 +197,12 @@ def _build_host_entry(observation: HostObservation) -> OverviewHostEntry:
         "is_measured": measurement is not None,
         "cpu_percent": None if measurement is None else measurement.cpu_percent,
         "memory_percent": None if measurement is None else measurement.memory_percent,
-        "change": None if view.tree is None else _build_change_entry(view.tree),
+        "change": None if view.tree is None else _build_config_change_entry(view.tree),
     }
 
 
-def _build_change_entry(tree: TreeView) -> OverviewChangeEntry | None:
-    if (change := build_change_document(tree.change)) is None:
+def _build_config_change_entry(tree: TreeView) -> OverviewChangeEntry | None:
+    if (change := build_config_change_document(tree.change)) is None:
         return None
     affected, changed = count_trial_members(tree.agents)
     return {
@@ -217,7 +221,7 @@ def _build_member_entries(view: HostView, now: float, before: HostOverview | Non
     if view.tree is None:
         return {}
     agents = {each.agent: each for each in view.tree.agents}
-    unchanged = {} if before is None else _find_unchanged_entries(view, before)
+    unchanged = {} if before is None else _find_unchanged_member_entries(view, before)
     return {
         (key := qualify_with_host(each.member, view.name)): unchanged.get(key)
         or _build_member_entry(each, view, agents, now)
@@ -225,7 +229,7 @@ def _build_member_entries(view: HostView, now: float, before: HostOverview | Non
     }
 
 
-def _find_unchanged_entries(view: HostView, before: HostOverview) -> Mapping[str, OverviewMemberEntry]:
+def _find_unchanged_member_entries(view: HostView, before: HostOverview) -> Mapping[str, OverviewMemberEntry]:
     """Return the previous overview entries of the members that have not changed.
 
     A member counts as unchanged if its view is still the same object.
@@ -241,20 +245,20 @@ def _find_unchanged_entries(view: HostView, before: HostOverview) -> Mapping[str
 def _build_member_entry(
     member: MemberView, view: HostView, agents: Mapping[str, AgentView], now: float
 ) -> OverviewMemberEntry:
-    host_member, name = HostMember(member=member, host=view), member.agent
+    host_member, name = MemberWithHost(member=member, host=view), member.agent
     agent = agents.get(name) if view.is_current else None
     return {
         "member": member.member,
         "agent": name,
         "cluster_host": view.name,
-        "state": choose_summary_state(member) if view.is_current else UNKNOWN,
+        "state": choose_summary_state(member) if view.is_current else UNKNOWN_MEMBER_STATE,
         "since": format_timestamp(host_member.since),
         "reason": host_member.reason.lstrip(),
         "next": ""
         if agent is None
-        else describe_next_step(member, agent, now, host=view.name, format_time=_format_at_time),
+        else describe_next_step(member, agent, now, host=view.name, format_time=_format_time_of_next_step),
         "pid": member.pid,
-        "address": _format_address(member),
+        "address": _format_member_address(member),
         "restarts": member.restarts,
         "failed_at": format_optional_timestamp(member.failed_at),
         "last_failure": member.last_failure,
@@ -262,11 +266,11 @@ def _build_member_entry(
     }
 
 
-def _format_at_time(time: float) -> str:
+def _format_time_of_next_step(time: float) -> str:
     return f"at {format_clock_time(time)}"
 
 
-def _format_address(member: MemberView) -> str | None:
+def _format_member_address(member: MemberView) -> str | None:
     return None if member.port is None else join_address(member.host, member.port)
 
 
@@ -282,13 +286,13 @@ def _build_usage_entries(observation: HostObservation) -> Mapping[str, OverviewU
             "cpu_percent": cpu,
             "memory_bytes": size,
             "load": loads.get(name),
-            **_build_error_fields(members.get(name)),
+            **_build_error_rate_fields(members.get(name)),
         }
         for name, cpu, size in observation.measurement.members
     }
 
 
-def _build_error_fields(view: MemberView | LoadView | None) -> ErrorRateFields:
+def _build_error_rate_fields(view: MemberView | LoadView | None) -> ErrorRateFields:
     if view is None:
         return {"error_rate": None, "ejected_at": None, "ejection": ""}
     return {
@@ -306,7 +310,7 @@ def _build_location_entries(observation: HostObservation) -> Mapping[str, Overvi
     view, measurement, before = observation.view, observation.measurement, observation.previous_measurement
     if measurement is None or view.tree is None:
         return {}
-    members = {_format_address(each): qualify_with_host(each.member, view.name) for each in view.tree.members}
+    members = {_format_member_address(each): qualify_with_host(each.member, view.name) for each in view.tree.members}
     started = {} if before is None else {_build_location_key(each): each.started_requests for each in before.loads}
     period_s = 0.0 if before is None else measurement.at - before.at
     return {
@@ -323,7 +327,7 @@ def _build_location_entries(observation: HostObservation) -> Mapping[str, Overvi
                 started.get(_build_location_key(each)), each.started_requests, period_s
             ),
             "weight": None if each.weight is None else round(each.weight, 2),
-            **_build_error_fields(each),
+            **_build_error_rate_fields(each),
         }
         for each in measurement.loads
         if each.address in members
@@ -400,14 +404,14 @@ def _build_problem(
     }
 
 
-def _rank_problem(problem: OverviewProblemEntry) -> tuple[int, bool, int]:
+def _build_problem_sort_key(problem: OverviewProblemEntry) -> tuple[int, bool, int]:
     return _SEVERITY_RANKS[problem["severity"]], not problem["is_host"], -len(problem["members"])
 
 
 def _iter_problems(observation: HostObservation, now: float) -> Iterator[OverviewProblemEntry]:
     view, tree = observation.view, observation.view.tree
     if not view.is_current or tree is None:
-        yield _build_silent_host_problem(view)
+        yield _build_unresponsive_host_problem(view)
         return
     members = add_error_rates(
         sort_members(tree), () if observation.measurement is None else observation.measurement.loads
@@ -415,13 +419,13 @@ def _iter_problems(observation: HostObservation, now: float) -> Iterator[Overvie
     for problem in find_member_problems(members, tree.agents, host=view.name):
         yield _build_problem(
             ProblemSeverity.WARNING if problem.has_recovered else ProblemSeverity.ERROR,
-            f"{problem.names} {problem.symptom}",
+            f"{problem.member_names_text} {problem.symptom}",
             why=problem.reason,
             remedy="" if problem.has_recovered else problem.remedy,
             members=problem.members,
             is_given_up=problem.is_given_up,
         )
-    failure = tree.change.differs if tree.change is not None and tree.change.result in _FAILED_CHANGES else ""
+    failure = tree.change.differs if tree.change is not None and tree.change.result in _FAILED_CONFIG_OUTCOMES else ""
     warnings = [
         *([failure] if failure else []),
         *list_tree_warnings(replace(tree, agents=()), now),
@@ -437,11 +441,11 @@ def _iter_problems(observation: HostObservation, now: float) -> Iterator[Overvie
     yield from (_build_problem(ProblemSeverity.NOTE, prefix + line) for line in remarks)
 
 
-def _build_silent_host_problem(view: HostView) -> OverviewProblemEntry:
+def _build_unresponsive_host_problem(view: HostView) -> OverviewProblemEntry:
     subject = f"host {view.name}" if view.name else "the cluster"
     state = (
         "does not answer"
-        if view.state in {HostPresence.HERE, HostPresence.JOINED}
+        if view.state in {HostConnectionState.HERE, HostConnectionState.JOINED}
         else f"is {format_state(view.state)}"
     )
     last = "" if view.tree_at is None else f"its last answer came at {format_clock_time(view.tree_at)}"

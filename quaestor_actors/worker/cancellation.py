@@ -47,14 +47,14 @@ class _RunningRequest:
 
     def __init__(self, *, user_name: str, environment: str, service_name: str) -> None:
         self.cancellation = Cancellation()
-        self._owner = (user_name, environment)
+        self._user_and_environment = (user_name, environment)
         self._service_name = service_name
 
     def matches(self, request: process_admin_pb2.CancelRequest) -> bool:
         is_of_service = not (self._service_name and request.service_name) or (
             self._service_name == request.service_name
         )
-        return is_of_service and self._owner == (request.user_name, request.environment)
+        return is_of_service and self._user_and_environment == (request.user_name, request.environment)
 
 
 class CancellableRequests:

@@ -9,22 +9,22 @@ import grpc
 
 from quaestor_actors.rpc import load_reporting_pb2, process_admin_pb2
 from quaestor_actors.worker.load import ServiceLoad
-from quaestor_actors.worker.orca import ORCA_SERVICE, OrcaTrailer
-from quaestor_actors.worker.own_threads import BehaviourWithPool, get_dedicated_pool
-from quaestor_actors.worker.results import CallResult
+from quaestor_actors.worker.orca import ORCA_SERVICE_NAME, OrcaTrailer
+from quaestor_actors.worker.own_threads import HandlerFunctionWithPool, get_dedicated_pool
+from quaestor_actors.worker.results import CallOutcomeRecorder
 
-CONTROL_PACKAGES = ("grpc.health.", "grpc.reflection.", "grpc.channelz.")
+GRPC_BUILTIN_PACKAGE_PREFIXES = ("grpc.health.", "grpc.reflection.", "grpc.channelz.")
 """The package prefixes of gRPC's own services."""
 
-CONTROL_SERVICES = frozenset(
+UNCOUNTED_SERVICE_NAMES = frozenset(
     service.full_name
     for file in (load_reporting_pb2.DESCRIPTOR, process_admin_pb2.DESCRIPTOR)
     for service in file.services_by_name.values()
-) | {ORCA_SERVICE}
+) | {ORCA_SERVICE_NAME}
 """The names of quaestor's own gRPC services and of ORCA's, whose calls do not count as load."""
 
 
-class CountedMethods:
+class CountedMethodFilter:
     """Selects the gRPC methods whose calls count towards a service's load."""
 
     def __init__(self, methods: Collection[str] | None) -> None:
@@ -46,7 +46,7 @@ class CountedMethods:
         service = method.removeprefix("/").rpartition("/")[0]
         if self._methods is not None:
             return method in self._methods or service in self._methods
-        return service not in CONTROL_SERVICES and not service.startswith(CONTROL_PACKAGES)
+        return service not in UNCOUNTED_SERVICE_NAMES and not service.startswith(GRPC_BUILTIN_PACKAGE_PREFIXES)
 
 
 class CountRequests(grpc.ServerInterceptor):
@@ -65,11 +65,11 @@ class CountRequests(grpc.ServerInterceptor):
     def __init__(self, load: ServiceLoad, methods: Collection[str] | None = None) -> None:
         """Store the load in which the requests of the given methods are counted.
 
-        See `CountedMethods` for `methods` and its default.
+        See `CountedMethodFilter` for `methods` and its default.
         """
         self._load = load
         self._trailer = OrcaTrailer(load)
-        self._methods = CountedMethods(methods)
+        self._methods = CountedMethodFilter(methods)
 
     def intercept_service(
         self,
@@ -105,15 +105,15 @@ class CountedRequest:
 
     def __init__(self, counter: RequestCounter) -> None:
         """Start counting the request."""
-        self._is_over = False
+        self._has_ended = False
         self._counter = counter
         counter.start_request()
 
     def end(self) -> None:
         """Stop counting the request; a second call has no effect."""
-        if self._is_over:
+        if self._has_ended:
             return
-        self._is_over = True
+        self._has_ended = True
         self._counter.end_request()
 
     def begin_call(self, _context: grpc.ServicerContext) -> None:
@@ -134,10 +134,10 @@ class _LoadReportingRequest(CountedRequest):
         super().__init__(load)
         self._load = load
         self._trailer = trailer
-        self._result: CallResult | None = None
+        self._result: CallOutcomeRecorder | None = None
 
     def begin_call(self, context: grpc.ServicerContext) -> None:
-        result = self._result = CallResult(self._load, context.time_remaining())
+        result = self._result = CallOutcomeRecorder(self._load, context.time_remaining())
         # A method that hangs never ends its call.
         if result.has_deadline and not context.add_callback(result.count_client_disconnect):
             result.count_client_disconnect()
@@ -162,7 +162,7 @@ def wrap_with_counting(
 ) -> grpc.RpcMethodHandler[Any, Any]:
     """Return a handler for one call that counts the request until the method returns."""
     wrap = _wrap_stream_response if handler.response_streaming else _wrap_unary_response
-    return with_behaviour(handler, wrap(get_behaviour(handler), count))
+    return with_handler_function(handler, wrap(get_handler_function(handler), count))
 
 
 def _wrap_unary_response(behaviour: Callable[..., Any], count: CountedRequest) -> Callable[..., Any]:
@@ -181,7 +181,7 @@ def _wrap_unary_response(behaviour: Callable[..., Any], count: CountedRequest) -
 
 
 def _wrap_stream_response(behaviour: Callable[..., Any], count: CountedRequest) -> Callable[..., Any]:
-    def answers(request: Any, context: grpc.ServicerContext) -> Iterator[Any]:
+    def yield_answers(request: Any, context: grpc.ServicerContext) -> Iterator[Any]:
         # gRPC drops the generator of a cancelled stream, which closes it and runs `finally`.
         has_raised = False
         try:
@@ -193,24 +193,24 @@ def _wrap_stream_response(behaviour: Callable[..., Any], count: CountedRequest) 
         finally:
             count.end_call(context, has_raised=has_raised)
 
-    return answers
+    return yield_answers
 
 
-def get_behaviour(handler: grpc.RpcMethodHandler[Any, Any]) -> Callable[..., Any]:
+def get_handler_function(handler: grpc.RpcMethodHandler[Any, Any]) -> Callable[..., Any]:
     """Return the function that implements a gRPC method handler, whether unary or streaming."""
     name, _ = _HANDLER_KINDS[_get_streaming_flags(handler)]
     behaviour: Callable[..., Any] = getattr(handler, name)
     return behaviour
 
 
-def with_behaviour(
+def with_handler_function(
     handler: grpc.RpcMethodHandler[Any, Any], behaviour: Callable[..., Any]
 ) -> grpc.RpcMethodHandler[Any, Any]:
     """Return a copy of a gRPC method handler with another function, on the same thread pool."""
-    threads = get_dedicated_pool(get_behaviour(handler))
+    threads = get_dedicated_pool(get_handler_function(handler))
     _, make = _HANDLER_KINDS[_get_streaming_flags(handler)]
     return make(
-        behaviour if threads is None else BehaviourWithPool(behaviour, threads),
+        behaviour if threads is None else HandlerFunctionWithPool(behaviour, threads),
         request_deserializer=handler.request_deserializer,
         response_serializer=handler.response_serializer,
     )

@@ -13,18 +13,18 @@ from quaestor_actors.rpc import load_reporting_pb2
 from quaestor_actors.worker.machine import MachineUsage
 from quaestor_actors.worker.throughput import Throughput, ThroughputMeter
 
-TICKS_PER_SECOND = 10_000_000
-EPOCH_TICKS = 621_355_968_000_000_000
+DOTNET_TICKS_PER_SECOND = 10_000_000
+UNIX_EPOCH_DOTNET_TICKS = 621_355_968_000_000_000
 """The Unix epoch in .NET ticks, which count units of 100 ns since 0001-01-01 UTC."""
 
-MAX_COUNT = 2**31 - 1
+MAX_REQUEST_COUNT = 2**31 - 1
 """The largest request count that fits into the load report's int32 fields."""
 
 UNKNOWN_LOAD_RATE = -1.0
 """The value of `known_load_rate` that tells the balancer to compute the load from request counts."""
 
-NOTICEABLE_UTILIZATION = 0.02
-NOTICEABLE_MEMORY_PERCENT = 2.0
+MIN_CPU_UTILIZATION_CHANGE = 0.02
+MIN_MEMORY_PERCENT_CHANGE = 2.0
 """The smallest difference in memory usage from the last report that counts as a change.
 
 The figures of an idle machine always vary a little.
@@ -64,20 +64,20 @@ class ServiceLoad:
         Raises:
             ValueError: A number is out of its range.
         """
-        _check_count("request_capacity", request_capacity)
-        _check_count("current_requests", current_requests)
+        _check_request_count("request_capacity", request_capacity)
+        _check_request_count("current_requests", current_requests)
         _check_server_stats(server_utilization, server_memory_usage_percent)
         self._lock = threading.Lock()
         self._clock = clock
         self._machine = machine
         self._listeners: tuple[Callable[[], None], ...] = ()
-        self._changed_ticks = 0
+        self._last_change_dotnet_ticks = 0
         self._known_load_rate = UNKNOWN_LOAD_RATE
         self._capacity = request_capacity
         self._current_requests = current_requests
         self._started_requests = 0
         self._answered_requests = 0
-        self._meter = ThroughputMeter()
+        self._throughput_meter = ThroughputMeter()
         self.reports_orca = False
         """Whether each response reports the load to the client in an ORCA trailer.
 
@@ -112,7 +112,7 @@ class ServiceLoad:
         with self._lock:
             if rate == self._known_load_rate:
                 return
-            self._advance_meter()
+            self._advance_throughput_meter()
             self._known_load_rate = rate
             listeners = self._record_change()
         _notify_listeners(listeners)
@@ -128,11 +128,11 @@ class ServiceLoad:
 
     @request_capacity.setter
     def request_capacity(self, capacity: int) -> None:
-        _check_count("request_capacity", capacity)
+        _check_request_count("request_capacity", capacity)
         with self._lock:
             if capacity == self._capacity:
                 return
-            self._advance_meter()
+            self._advance_throughput_meter()
             self._capacity = capacity
             listeners = self._record_change()
         _notify_listeners(listeners)
@@ -146,7 +146,7 @@ class ServiceLoad:
     def start_request(self) -> None:
         """Count the start of a request. `end_request` must follow."""
         with self._lock:
-            self._advance_meter()
+            self._advance_throughput_meter()
             self._current_requests += 1
             self._started_requests += 1
             listeners = self._record_change()
@@ -161,8 +161,8 @@ class ServiceLoad:
         with self._lock:
             if self._current_requests == 0:
                 raise ValueError("a request ended that never started")
-            self._advance_meter()
-            self._meter.ended_requests += 1
+            self._advance_throughput_meter()
+            self._throughput_meter.ended_requests += 1
             self._current_requests -= 1
             listeners = self._record_change()
         _notify_listeners(listeners)
@@ -173,7 +173,7 @@ class ServiceLoad:
         `end_request` still has to count it as ended.
         """
         with self._lock:
-            self._meter.failed_requests += 1
+            self._throughput_meter.failed_requests += 1
             # The request may never end.
             listeners = self._record_change()
         _notify_listeners(listeners)
@@ -215,8 +215,8 @@ class ServiceLoad:
         The service's own figure, if set, takes the place of the counts.
         """
         with self._lock:
-            self._advance_meter()
-            return self._meter.measure()
+            self._advance_throughput_meter()
+            return self._throughput_meter.measure()
 
     def on_change(self, listener: Callable[[], None]) -> Callable[[], None]:
         """Register a callback for each change of the load report, and return a function to unsubscribe.
@@ -233,7 +233,7 @@ class ServiceLoad:
 
         return end
 
-    def _advance_meter(self) -> None:
+    def _advance_throughput_meter(self) -> None:
         """Advance the throughput meter to the current time.
 
         Call this with the lock held, before the load or the capacity changes.
@@ -242,14 +242,14 @@ class ServiceLoad:
         """
         known = self._known_load_rate
         running = self._current_requests if known < 0 else known * self._capacity
-        self._meter.advance_to(monotonic(), running=running, capacity=self._capacity)
+        self._throughput_meter.advance_to(monotonic(), running=running, capacity=self._capacity)
 
     def _record_change(self) -> tuple[Callable[[], None], ...]:
         """Record the time of a change, and return the listeners to notify.
 
         Call this with the lock held, and notify the listeners after releasing it.
         """
-        self._changed_ticks = EPOCH_TICKS + int(self._clock() * TICKS_PER_SECOND)
+        self._last_change_dotnet_ticks = UNIX_EPOCH_DOTNET_TICKS + int(self._clock() * DOTNET_TICKS_PER_SECOND)
         return self._listeners
 
     def _measure_machine(self) -> None:
@@ -258,8 +258,8 @@ class ServiceLoad:
         usage = self._machine()
         with self._lock:
             is_noticeable = (
-                abs(usage.utilization - self._utilization) >= NOTICEABLE_UTILIZATION
-                or abs(usage.memory_percent - self._memory_percent) >= NOTICEABLE_MEMORY_PERCENT
+                abs(usage.utilization - self._utilization) >= MIN_CPU_UTILIZATION_CHANGE
+                or abs(usage.memory_percent - self._memory_percent) >= MIN_MEMORY_PERCENT_CHANGE
             )
             if not is_noticeable:
                 return
@@ -272,7 +272,7 @@ class ServiceLoad:
         self._measure_machine()
         with self._lock:
             return load_reporting_pb2.LoadReportResponse(
-                timestamp_ticks=self._changed_ticks,
+                timestamp_ticks=self._last_change_dotnet_ticks,
                 known_load_rate=self._known_load_rate,
                 server_stats=load_reporting_pb2.ServerStats(
                     request_capacity=self._capacity,
@@ -283,7 +283,7 @@ class ServiceLoad:
                 started_requests=self._started_requests,
                 reports_orca=self.reports_orca,
                 # Without `CountRequests`, its clients count the results.
-                failed_requests=self._meter.failed_requests if self.reports_orca else None,
+                failed_requests=self._throughput_meter.failed_requests if self.reports_orca else None,
                 answered_requests=self._answered_requests,
             )
 
@@ -293,9 +293,9 @@ def _notify_listeners(listeners: tuple[Callable[[], None], ...]) -> None:
         listener()
 
 
-def _check_count(name: str, count: int) -> None:
-    if not isinstance(count, int) or not 0 <= count <= MAX_COUNT:
-        raise ValueError(f"{name} must be a whole number from 0 to {MAX_COUNT}, got {count!r}")
+def _check_request_count(name: str, count: int) -> None:
+    if not isinstance(count, int) or not 0 <= count <= MAX_REQUEST_COUNT:
+        raise ValueError(f"{name} must be a whole number from 0 to {MAX_REQUEST_COUNT}, got {count!r}")
 
 
 def _check_server_stats(utilization: float, memory_percent: float) -> None:

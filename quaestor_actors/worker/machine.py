@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from quaestor_actors.errors import OperationError
 
-MIN_PERIOD_S = 1.0
+MIN_MEASUREMENT_INTERVAL_S = 1.0
 """The shortest time between two measurements.
 
 Shorter periods would be too expensive, and inaccurate, because the kernel counts CPU time in ticks of 10 ms.
@@ -53,24 +53,24 @@ class Machine:
         self._clock = clock
         self._lock = threading.Lock()
         self._measured_at = clock()
-        self._busy_s, self._total_s = self._read_cpu_times()
+        self._cpu_busy_s, self._cpu_total_s = self._read_cpu_times()
         self._usage = MachineUsage(utilization=0.0, memory_percent=psutil.virtual_memory().percent)
 
     def __call__(self) -> MachineUsage:
         """Return the last measurement, or a new one if the last one is a second old."""
         with self._lock:
             now = self._clock()
-            if now - self._measured_at >= MIN_PERIOD_S:
+            if now - self._measured_at >= MIN_MEASUREMENT_INTERVAL_S:
                 self._measured_at = now
                 self._usage = self._measure()
             return self._usage
 
     def _measure(self) -> MachineUsage:
         busy_s, total_s = self._read_cpu_times()
-        period_s = total_s - self._total_s
+        period_s = total_s - self._cpu_total_s
         # The kernel's idle times can decrease a little.
-        utilization = min(1.0, max(0.0, (busy_s - self._busy_s) / period_s)) if period_s > 0 else 0.0
-        self._busy_s, self._total_s = busy_s, total_s
+        utilization = min(1.0, max(0.0, (busy_s - self._cpu_busy_s) / period_s)) if period_s > 0 else 0.0
+        self._cpu_busy_s, self._cpu_total_s = busy_s, total_s
         return MachineUsage(utilization=utilization, memory_percent=self._psutil.virtual_memory().percent)
 
     def _read_cpu_times(self) -> tuple[float, float]:

@@ -20,18 +20,18 @@ import grpc
 from quaestor_actors.rpc import orca_pb2
 from quaestor_actors.worker.load import ServiceLoad
 
-TRAILER_KEY = "endpoint-load-metrics-bin"
+ORCA_TRAILER_KEY = "endpoint-load-metrics-bin"
 """The key of the gRPC trailer that has the ORCA load report.
 
 See https://github.com/grpc/proposal/blob/master/A51-custom-backend-metrics.md
 """
 
-ORCA_SERVICE = "xds.service.orca.v3.OpenRcaService"
+ORCA_SERVICE_NAME = "xds.service.orca.v3.OpenRcaService"
 
-REFRESH_INTERVAL_S = 0.1
+ORCA_REFRESH_INTERVAL_S = 0.1
 """The seconds for which an ORCA report is cached, and the minimum between two streamed reports."""
 
-MAX_SENDERS = 16
+MAX_ORCA_SENDER_THREADS = 16
 """The maximum number of threads that send streamed ORCA reports.
 
 Only a client that does not read occupies one for long.
@@ -47,7 +47,7 @@ def build_orca_report(loads: Collection[ServiceLoad]) -> bytes:
     return orca_pb2.OrcaLoadReport(
         rps_fractional=sum(each.ended_per_s for each in measured),
         eps=sum(each.failed_per_s for each in measured),
-        application_utilization=sum(each.busy for each in measured) / capacity,
+        application_utilization=sum(each.mean_busy_requests for each in measured) / capacity,
     ).SerializeToString()
 
 
@@ -58,22 +58,22 @@ class OrcaTrailer:
         """Store the load to report, and mark it as reported through ORCA."""
         load.reports_orca = True
         self._load = load
-        self._made_at = 0.0
+        self._report_built_at = 0.0
         self._metadata: tuple[tuple[str, bytes], ...] = ()
 
     def __call__(self) -> tuple[tuple[str, bytes], ...]:
         """Return the trailing metadata with the load report, or an empty tuple if there is none."""
         now = monotonic()
-        if now - self._made_at >= REFRESH_INTERVAL_S:
-            self._made_at = now
+        if now - self._report_built_at >= ORCA_REFRESH_INTERVAL_S:
+            self._report_built_at = now
             report = build_orca_report((self._load,))
-            self._metadata = ((TRAILER_KEY, report),) if report else ()
+            self._metadata = ((ORCA_TRAILER_KEY, report),) if report else ()
         return self._metadata
 
 
 def parse_report_interval(request: orca_pb2.OrcaLoadReportRequest) -> float:
     """Return the seconds between ORCA reports that a client asks for, raised to the minimum."""
-    return max(REFRESH_INTERVAL_S, request.report_interval.seconds + request.report_interval.nanos / 1e9)
+    return max(ORCA_REFRESH_INTERVAL_S, request.report_interval.seconds + request.report_interval.nanos / 1e9)
 
 
 def build_orca_service(behaviour: Callable[..., Any]) -> grpc.GenericRpcHandler:
@@ -84,7 +84,7 @@ def build_orca_service(behaviour: Callable[..., Any]) -> grpc.GenericRpcHandler:
     handler: grpc.RpcMethodHandler[Any, Any] = grpc.unary_stream_rpc_method_handler(
         behaviour, request_deserializer=orca_pb2.OrcaLoadReportRequest.FromString
     )
-    return grpc.method_handlers_generic_handler(ORCA_SERVICE, {"StreamCoreMetrics": handler})
+    return grpc.method_handlers_generic_handler(ORCA_SERVICE_NAME, {"StreamCoreMetrics": handler})
 
 
 class _OrcaSubscriber:
@@ -111,7 +111,7 @@ class OrcaStreamHandler:
         self._watchers: set[_OrcaSubscriber] = set()
         self._watchers_condition = threading.Condition()
         self._timer_thread: threading.Thread | None = None
-        self.experimental_thread_pool = ThreadPoolExecutor(MAX_SENDERS, thread_name_prefix="orca")
+        self.experimental_thread_pool = ThreadPoolExecutor(MAX_ORCA_SENDER_THREADS, thread_name_prefix="orca")
 
     def __call__(
         self, request: orca_pb2.OrcaLoadReportRequest, context: grpc.ServicerContext, send: Callable[[bytes], None]
@@ -142,7 +142,7 @@ class OrcaStreamHandler:
             for watcher in due:
                 watcher.due_at = math.inf
                 self.experimental_thread_pool.submit(self._send_report, watcher)
-            time.sleep(REFRESH_INTERVAL_S)
+            time.sleep(ORCA_REFRESH_INTERVAL_S)
 
     def _send_report(self, watcher: _OrcaSubscriber) -> None:
         # A client that does not read delays this. Its next report is due only afterwards.

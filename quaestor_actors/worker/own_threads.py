@@ -16,11 +16,11 @@ def assign_thread_pools(servicer: Servicer, **threads: ThreadPoolExecutor) -> Se
     Call this before the servicer is added to a server.
     """
     for name, pool in threads.items():
-        setattr(servicer, name, BehaviourWithPool(getattr(servicer, name), pool))
+        setattr(servicer, name, HandlerFunctionWithPool(getattr(servicer, name), pool))
     return servicer
 
 
-class BehaviourWithPool:
+class HandlerFunctionWithPool:
     """Wraps the function of a gRPC method so that gRPC runs it on a dedicated thread pool.
 
     gRPC finds the threads by an attribute of the function. A bound method cannot have attributes, so this object
@@ -29,12 +29,12 @@ class BehaviourWithPool:
 
     def __init__(self, behaviour: Callable[[Any, Any], Any], threads: ThreadPoolExecutor) -> None:
         """Store the function and the thread pool on which gRPC is to run it."""
-        self._behaviour = behaviour
+        self._handler_function = behaviour
         self.experimental_thread_pool = threads
 
     def __call__(self, request: Any, context: Any) -> Any:
         """Call the wrapped function of the gRPC method."""
-        return self._behaviour(request, context)
+        return self._handler_function(request, context)
 
 
 def get_dedicated_pool(behaviour: Callable[..., Any]) -> ThreadPoolExecutor | None:
@@ -46,10 +46,10 @@ def get_dedicated_pool(behaviour: Callable[..., Any]) -> ThreadPoolExecutor | No
 class RequestExecutor(Executor):
     """A server's executor, which sends calls of methods with a dedicated thread pool to that pool.
 
-    gRPC knows these methods by the attribute of `BehaviourWithPool`. An interceptor that wraps a method's function
-    loses it, as OpenTelemetry's does. Health checks would then wait for requests, and watchers occupy all threads. So
-    the server records for each call where it belongs. gRPC runs its interceptors and submits it on one thread, call by
-    call.
+    gRPC knows these methods by the attribute of `HandlerFunctionWithPool`. An interceptor that wraps a method's
+    function loses it, as OpenTelemetry's does. Health checks would then wait for requests, and watchers occupy all
+    threads. So the server records for each call where it belongs. gRPC runs its interceptors and submits it on one
+    thread, call by call.
     """
 
     def __init__(self, default_pool: Executor) -> None:

@@ -15,37 +15,37 @@ import grpc
 
 from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc
 from quaestor_actors.worker.load import ServiceLoad
-from quaestor_actors.worker.machine import MIN_PERIOD_S
+from quaestor_actors.worker.machine import MIN_MEASUREMENT_INTERVAL_S
 from quaestor_actors.worker.own_threads import assign_thread_pools
 
-MAX_QUOTED_CHARACTERS = 100
+MAX_NAME_LENGTH_IN_ERRORS = 100
 """The maximum length of a name in an error message.
 
 If a status message exceeds the client's limit, the client gets another error instead.
 """
 
-MAX_WATCHERS = 64
+MAX_LOAD_WATCHERS = 64
 """The maximum number of balancer processes that may stream load reports with `WatchLoad`.
 
 Further ones have to use `ReportLoad`.
 """
 
-SPARE_THREADS = 2
+WATCHER_REFUSAL_THREADS = 2
 """The number of extra threads that refuse further watchers when all slots are taken."""
 
-COALESCE_S = 0.005
+REPORT_COALESCE_S = 0.005
 """The seconds after a load report during which further changes are collected into one report."""
 
-KEEP_ALIVE_S = 30.0
+REPORT_KEEP_ALIVE_S = 30.0
 """The seconds after which an unchanged load report is sent again.
 
 A shorter time would cost a balancer with a thousand idle workers too much.
 """
 
-REPEAT_JITTER = 0.25
+KEEP_ALIVE_JITTER_FRACTION = 0.25
 """The largest fraction of the keep-alive interval by which a repeated report may come early."""
 
-TOO_MANY_WATCHERS = f"{MAX_WATCHERS} watchers already; use ReportLoad instead"
+TOO_MANY_WATCHERS_MESSAGE = f"{MAX_LOAD_WATCHERS} watchers already; use ReportLoad instead"
 
 
 class UnknownServiceError(LookupError):
@@ -68,7 +68,7 @@ class LoadsByService:
         """
         load = self._loads.get(request.service_name) if request.scope == self._scope else None
         if load is None:
-            name, scope = request.service_name[:MAX_QUOTED_CHARACTERS], request.scope[:MAX_QUOTED_CHARACTERS]
+            name, scope = request.service_name[:MAX_NAME_LENGTH_IN_ERRORS], request.scope[:MAX_NAME_LENGTH_IN_ERRORS]
             raise UnknownServiceError(f"the service {name!r} is not offered for monitoring in the scope {scope!r}")
         return load
 
@@ -81,23 +81,23 @@ class LoadReportPacer:
         self._load = load
         self._keep_alive_s = keep_alive_s
         self._last_report: load_reporting_pb2.LoadReportResponse | None = None
-        self._repeat_at = 0.0
+        self._next_keep_alive_at = 0.0
 
-    def poll_update(self) -> load_reporting_pb2.LoadReportResponse | None:
+    def poll_due_report(self) -> load_reporting_pb2.LoadReportResponse | None:
         """Return the current load report if it has changed or a keep-alive is due, and otherwise None."""
         report = self._load.report()
         now = time.monotonic()
-        if report == self._last_report and now < self._repeat_at:
+        if report == self._last_report and now < self._next_keep_alive_at:
             return None
         self._last_report = report
         # Random, so that watches that began at the same time do not repeat their reports at the same time.
-        self._repeat_at = now + self._keep_alive_s * random.uniform(1 - REPEAT_JITTER, 1)  # noqa: S311 - no secret
+        self._next_keep_alive_at = now + self._keep_alive_s * random.uniform(1 - KEEP_ALIVE_JITTER_FRACTION, 1)  # noqa: S311 - no secret
         return report
 
     def compute_poll_delay_s(self) -> float:
         """Return the seconds until the load must be polled again, even without a change event."""
-        until_repetition_s = max(0.0, self._repeat_at - time.monotonic())
-        return min(MIN_PERIOD_S, until_repetition_s) if self._load.is_measured else until_repetition_s
+        until_repetition_s = max(0.0, self._next_keep_alive_at - time.monotonic())
+        return min(MIN_MEASUREMENT_INTERVAL_S, until_repetition_s) if self._load.is_measured else until_repetition_s
 
 
 class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
@@ -109,7 +109,7 @@ class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
     """
 
     def __init__(
-        self, loads: Mapping[str, ServiceLoad], *, scope: str = "", keep_alive_s: float = KEEP_ALIVE_S
+        self, loads: Mapping[str, ServiceLoad], *, scope: str = "", keep_alive_s: float = REPORT_KEEP_ALIVE_S
     ) -> None:
         """Store the loads to report, and create the watchers' thread pool.
 
@@ -120,8 +120,10 @@ class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
         """
         self._loads = LoadsByService(loads, scope=scope)
         self._keep_alive_s = keep_alive_s
-        self._watcher_slots = threading.BoundedSemaphore(MAX_WATCHERS)
-        threads = ThreadPoolExecutor(max_workers=MAX_WATCHERS + SPARE_THREADS, thread_name_prefix="load-watcher")
+        self._watcher_slots = threading.BoundedSemaphore(MAX_LOAD_WATCHERS)
+        threads = ThreadPoolExecutor(
+            max_workers=MAX_LOAD_WATCHERS + WATCHER_REFUSAL_THREADS, thread_name_prefix="load-watcher"
+        )
         assign_thread_pools(self, WatchLoad=threads)
 
     def ReportLoad(  # noqa: N802 - the protocol's name
@@ -136,7 +138,7 @@ class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
         """Send the load of one service now and at each change, until the watcher leaves."""
         load = self._find_load_or_abort(request, context)
         if not self._watcher_slots.acquire(blocking=False):
-            context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, TOO_MANY_WATCHERS)
+            context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, TOO_MANY_WATCHERS_MESSAGE)
         try:
             yield from self._iter_reports(load, context)
         finally:
@@ -162,10 +164,10 @@ class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
                 changed.clear()
                 if left.is_set():
                     return
-                report = watched.poll_update()
+                report = watched.poll_due_report()
                 if report is not None:
                     yield report
-                    left.wait(COALESCE_S)
+                    left.wait(REPORT_COALESCE_S)
                 changed.wait(watched.compute_poll_delay_s())
         finally:
             unsubscribe()

@@ -6,7 +6,7 @@ from time import monotonic
 
 import grpc
 
-from quaestor_actors.util.server_errors import SERVER_ERRORS
+from quaestor_actors.util.server_errors import SERVER_ERROR_CODES
 from quaestor_actors.worker.load import ServiceLoad
 
 DEADLINE_SLACK_S = 0.02
@@ -17,17 +17,17 @@ The slack is at least `DEADLINE_SLACK_S`. A client's deadline passes before the 
 up and the request takes time.
 """
 
-NO_DEADLINE_S = 1e9
+NO_DEADLINE_THRESHOLD_S = 1e9
 """The remaining seconds above which a call on a synchronous server counts as having no deadline."""
 
 
-class CallResult:
+class CallOutcomeRecorder:
     """Counts one call as answered or failed in a `ServiceLoad`, at most once. Thread-safe."""
 
     def __init__(self, load: ServiceLoad, remaining_s: float | None) -> None:
         """Start timing a call that has `remaining_s` seconds until its deadline."""
-        self._pending_load = [load]
-        self._remaining_s = None if remaining_s is None or remaining_s > NO_DEADLINE_S else remaining_s
+        self._load_until_counted = [load]
+        self._remaining_s = None if remaining_s is None or remaining_s > NO_DEADLINE_THRESHOLD_S else remaining_s
         self._began_at = monotonic()
 
     @property
@@ -41,9 +41,9 @@ class CallResult:
         After the deadline, any status counts as a failure.
         """
         is_late = self._remaining_s is not None and monotonic() >= self._began_at + self._remaining_s
-        if (load := self._claim_load()) is None:
+        if (load := self._take_load_once()) is None:
             return
-        if is_late or code in SERVER_ERRORS:
+        if is_late or code in SERVER_ERROR_CODES:
             load.add_failure()
         else:
             load.add_answer()
@@ -53,14 +53,14 @@ class CallResult:
 
         If the client has left earlier, the call is not counted at all.
         """
-        load, remaining_s = self._claim_load(), self._remaining_s
+        load, remaining_s = self._take_load_once(), self._remaining_s
         if load is None or remaining_s is None:
             return
         if monotonic() >= self._began_at + remaining_s - max(DEADLINE_SLACK_S, DEADLINE_SLACK_FRACTION * remaining_s):
             load.add_failure()
 
-    def _claim_load(self) -> ServiceLoad | None:
+    def _take_load_once(self) -> ServiceLoad | None:
         try:
-            return self._pending_load.pop()
+            return self._load_until_counted.pop()
         except IndexError:
             return None

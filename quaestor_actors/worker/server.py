@@ -29,45 +29,45 @@ from quaestor_actors.util.ports import resolve_addresses, try_to_bind
 from quaestor_actors.worker import shared_port
 from quaestor_actors.worker.cancellation import CancellableRequests, ProcessAdministration
 from quaestor_actors.worker.counting import (
-    CountedMethods,
+    CountedMethodFilter,
     CountedRequest,
     CountRequests,
-    get_behaviour,
-    with_behaviour,
+    get_handler_function,
+    with_handler_function,
     wrap_with_counting,
 )
-from quaestor_actors.worker.forks import keep_signals_from_children
+from quaestor_actors.worker.forks import reset_signals_in_forked_children
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.orca import OrcaStreamHandler, build_orca_service
 from quaestor_actors.worker.own_threads import RequestExecutor, assign_thread_pools, get_dedicated_pool
-from quaestor_actors.worker.reporter import MAX_WATCHERS, LoadReporter
+from quaestor_actors.worker.reporter import MAX_LOAD_WATCHERS, LoadReporter
 
-REQUEST_THREADS = 16
+DEFAULT_REQUEST_THREADS = 16
 """The default number of requests that run at the same time."""
 
-CONTROL_THREADS = 2
+HEALTH_AND_LOAD_THREADS = 2
 """The number of threads for health checks and load requests, which take no time."""
 
-MAX_HEALTH_WATCHERS = MAX_WATCHERS
+MAX_HEALTH_WATCHERS = MAX_LOAD_WATCHERS
 """The maximum number of clients that watch the server's health, such as balancers or a prober.
 
 Further ones wait until one leaves.
 """
 
-FLUSH_DELAY_S = 0.2
+RESPONSE_FLUSH_DELAY_S = 0.2
 """The seconds that shutdown waits after the last request, so that responses reach their clients.
 
 Meanwhile, clients that a balancer has just sent here are still refused: gRPC would answer them with CANCELLED, which is
 not retried at another location.
 """
 
-CLOSE_GRACE_S = 0.02
+CONNECTION_CLOSE_GRACE_S = 0.02
 """The seconds that connections get to close cleanly at shutdown.
 
 Without them, gRPC ends the connections with an error that clients log.
 """
 
-WHOLE_SERVER = ""
+WHOLE_SERVER_HEALTH_NAME = ""
 """The service name that stands for the whole server in health checks."""
 
 SHUTDOWN_REFUSAL = grpc.StatusCode.UNAVAILABLE, "the server is ending"
@@ -76,9 +76,9 @@ OVERLOAD_REFUSAL = (
     "the server has as many requests as its maximum_concurrent_rpcs allows",
 )
 
-Options = Sequence[tuple[str, Any]]
+GrpcServerOptions = Sequence[tuple[str, Any]]
 
-_REUSE_PORT = "grpc.so_reuseport"
+_REUSE_PORT_OPTION = "grpc.so_reuseport"
 
 
 class WorkerServer:
@@ -105,14 +105,14 @@ class WorkerServer:
         host_name: str = "localhost",
         loads: Mapping[str, ServiceLoad],
         scope: str = "",
-        threads: int = REQUEST_THREADS,
+        threads: int = DEFAULT_REQUEST_THREADS,
         grace_s: float = 10.0,
         reflected: tuple[str, ...] = (),
         interceptors: Sequence[grpc.ServerInterceptor] = (),
         cancellable: CancellableRequests | None = None,
         thread_pool: ThreadPoolExecutor | None = None,
         handlers: Sequence[grpc.GenericRpcHandler] | None = None,
-        options: Options | None = None,
+        options: GrpcServerOptions | None = None,
         maximum_concurrent_rpcs: int | None = None,
         compression: grpc.Compression | None = None,
         xds: bool = False,
@@ -144,7 +144,7 @@ class WorkerServer:
         self._host_name = host_name
         self._loads = tuple(loads.values())
         self._reporter = LoadReporter(dict(loads), scope=scope)
-        self._health_service_names = (WHOLE_SERVER, *loads)
+        self._health_service_names = (WHOLE_SERVER_HEALTH_NAME, *loads)
         self._grace_s = grace_s
         self._reflected_services = reflected
         self._cancellable_requests = cancellable
@@ -154,19 +154,19 @@ class WorkerServer:
         # The servicer's non-blocking mode needs no threads for watchers, but it deadlocks when a watcher leaves while
         # the status changes.
         self.health = health.HealthServicer(experimental_non_blocking=False)
-        self._control_pool = ThreadPoolExecutor(max_workers=CONTROL_THREADS, thread_name_prefix="control")
+        self._control_pool = ThreadPoolExecutor(max_workers=HEALTH_AND_LOAD_THREADS, thread_name_prefix="control")
         request_threads = RequestExecutor(thread_pool or ThreadPoolExecutor(threads, thread_name_prefix="request"))
-        self._admission = AdmissionInterceptor(
+        self._admission_interceptor = AdmissionInterceptor(
             self._control_pool,
             request_threads,
             limit=maximum_concurrent_rpcs,
             counters=[each for each in interceptors if isinstance(each, CountRequests)],
         )
-        self._options = with_port_sharing(options)
+        self._options = with_reuse_port_option(options)
         self.grpc_server = grpc.server(
             request_threads,  # type: ignore[arg-type] # gRPC only submits to it
             handlers=None if handlers is None else list(handlers),
-            interceptors=[self._admission, *interceptors, _PoolSelectingInterceptor(request_threads)],
+            interceptors=[self._admission_interceptor, *interceptors, _PoolSelectingInterceptor(request_threads)],
             options=self._options,
             compression=compression,
             xds=xds,
@@ -179,17 +179,17 @@ class WorkerServer:
             ConflictError: The port is taken.
             OperationError: The host name is unknown or not of this machine, or the port needs more rights.
         """
-        self._add_control_services()
+        self._add_builtin_services()
         self.port = listen_on_all_addresses(
             self.grpc_server, host_name=self._host_name, port=self.port, options=self._options
         )
         self.set_serving(is_serving=True)
         signal.set_wakeup_fd(self._wakeup_write_fd, warn_on_full_buffer=False)
         signal.signal(signal.SIGTERM, lambda *_: self._start_draining())
-        keep_signals_from_children()
+        reset_signals_in_forked_children()
         self.grpc_server.start()
 
-    def _add_control_services(self) -> None:
+    def _add_builtin_services(self) -> None:
         # On the threads of the requests, health checks would wait for them, and the cluster would restart a service
         # that is only busy. A watcher occupies its thread for as long as it watches.
         watchers = ThreadPoolExecutor(max_workers=MAX_HEALTH_WATCHERS, thread_name_prefix="health-watcher")
@@ -203,7 +203,7 @@ class WorkerServer:
                 ProcessAdministration(self._cancellable_requests), Cancel=self._control_pool
             )
             process_admin_pb2_grpc.add_ProcessAdministrationGrpcServicer_to_server(administration, self.grpc_server)
-        names = list_control_services(has_administration=self._cancellable_requests is not None)
+        names = list_builtin_services(has_administration=self._cancellable_requests is not None)
         reflection.enable_server_reflection(
             (*names, *self._reflected_services, reflection.SERVICE_NAME), self.grpc_server
         )
@@ -230,14 +230,14 @@ class WorkerServer:
             shared_port.route_to_successor(self.port)
             # First the balancer stops sending clients, then the server refuses new requests.
             self.health.enter_graceful_shutdown()
-            self._admission.refuse_new_requests()
-            is_finished = self._admission.wait_until_finished(self._grace_s)
-            time.sleep(FLUSH_DELAY_S)
-            shared_port.spread_evenly(self.port)
+            self._admission_interceptor.refuse_new_requests()
+            is_finished = self._admission_interceptor.wait_until_finished(self._grace_s)
+            time.sleep(RESPONSE_FLUSH_DELAY_S)
+            shared_port.stop_routing_to_successor(self.port)
             if is_finished:
                 shared_port.close_connections(self.port)
             # Only the streams of watchers are still open; they never end by themselves.
-            self.grpc_server.stop(CLOSE_GRACE_S).wait()
+            self.grpc_server.stop(CONNECTION_CLOSE_GRACE_S).wait()
         finally:
             self._stopped_event.set()
             os.write(self._wakeup_write_fd, b"\0")
@@ -246,7 +246,7 @@ class WorkerServer:
         threading.Thread(target=self.stop, name="drain").start()
 
 
-def list_control_services(*, has_administration: bool) -> list[str]:
+def list_builtin_services(*, has_administration: bool) -> list[str]:
     """Return the full names of the services that the server adds itself, except reflection."""
     files = [health_pb2.DESCRIPTOR, load_reporting_pb2.DESCRIPTOR]
     if has_administration:
@@ -283,13 +283,13 @@ class AdmissionInterceptor(grpc.ServerInterceptor):
         self._limit = math.inf if limit is None else limit
         self._counters = counters
         self._refusal_pool = refusal_pool
-        self._threads = threads
+        self._request_executor = threads
         self._is_accepting = True
         self._running_requests = _RunningRequestCounter()
         """The count of requests from their arrival until their methods return."""
         self._responding_requests = _RunningRequestCounter()
         """The count of requests from the start of their methods until their responses are sent."""
-        self._methods = CountedMethods(None)
+        self._methods = CountedMethodFilter(None)
 
     def refuse_new_requests(self) -> None:
         """Refuse new requests with UNAVAILABLE from now on."""
@@ -309,26 +309,31 @@ class AdmissionInterceptor(grpc.ServerInterceptor):
         handler_call_details: grpc.HandlerCallDetails,
     ) -> grpc.RpcMethodHandler[Any, Any] | None:
         """Refuse a request, or count it until its response is sent."""
-        self._threads.next_call_pool = None
+        self._request_executor.next_call_pool = None
         if not self._methods.includes(handler_call_details.method):
             return continuation(handler_call_details)
         # Counted before the check, so that the server waits for every request that it has accepted.
         count = CountedRequest(self._running_requests)
         if not self._is_accepting:
-            self._threads.next_call_pool = self._refusal_pool
+            self._request_executor.next_call_pool = self._refusal_pool
             return _build_refusal_handler(*SHUTDOWN_REFUSAL)
         if self._running_requests.count > self._limit:
             count.end()
-            self._threads.next_call_pool = self._refusal_pool
-            return self._count_refusal(handler_call_details)
+            self._request_executor.next_call_pool = self._refusal_pool
+            return self._build_counted_overload_refusal(handler_call_details)
         handler = continuation(handler_call_details)
         if handler is None:
             return None
         return wrap_with_counting(
-            with_behaviour(handler, _wrap_until_response_sent(get_behaviour(handler), self._responding_requests)), count
+            with_handler_function(
+                handler, _count_until_response_sent(get_handler_function(handler), self._responding_requests)
+            ),
+            count,
         )
 
-    def _count_refusal(self, details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[Any, Any] | None:
+    def _build_counted_overload_refusal(
+        self, details: grpc.HandlerCallDetails
+    ) -> grpc.RpcMethodHandler[Any, Any] | None:
         def build_refusal(_details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[Any, Any] | None:
             return _build_refusal_handler(*OVERLOAD_REFUSAL)
 
@@ -345,7 +350,7 @@ class _PoolSelectingInterceptor(grpc.ServerInterceptor):
     """
 
     def __init__(self, threads: RequestExecutor) -> None:
-        self._threads = threads
+        self._request_executor = threads
 
     def intercept_service(
         self,
@@ -353,7 +358,9 @@ class _PoolSelectingInterceptor(grpc.ServerInterceptor):
         handler_call_details: grpc.HandlerCallDetails,
     ) -> grpc.RpcMethodHandler[Any, Any] | None:
         handler = continuation(handler_call_details)
-        self._threads.next_call_pool = None if handler is None else get_dedicated_pool(get_behaviour(handler))
+        self._request_executor.next_call_pool = (
+            None if handler is None else get_dedicated_pool(get_handler_function(handler))
+        )
         return handler
 
 
@@ -378,7 +385,7 @@ class _RunningRequestCounter:
             return self._change_condition.wait_for(lambda: self.count == 0, timeout_s)
 
 
-def _wrap_until_response_sent(behaviour: Callable[..., Any], running: _RunningRequestCounter) -> Callable[..., Any]:
+def _count_until_response_sent(behaviour: Callable[..., Any], running: _RunningRequestCounter) -> Callable[..., Any]:
     """Wrap a method's function so that each call is counted until gRPC has sent its response."""
 
     def count_until_sent(request: Any, context: grpc.ServicerContext) -> Any:
@@ -399,17 +406,19 @@ def _build_refusal_handler(code: grpc.StatusCode, reason: str) -> grpc.RpcMethod
     return grpc.stream_stream_rpc_method_handler(refuse)
 
 
-def with_port_sharing(options: Options | None) -> Options:
+def with_reuse_port_option(options: GrpcServerOptions | None) -> GrpcServerOptions:
     """Return the server options with `grpc.so_reuseport` added, unless they already set it.
 
     By default, only a member of a cluster shares its port.
     """
     given = tuple(options or ())
-    return given if _REUSE_PORT in dict(given) else (*given, (_REUSE_PORT, int(shared_port.MAY_SHARE_PORT)))
+    return (
+        given if _REUSE_PORT_OPTION in dict(given) else (*given, (_REUSE_PORT_OPTION, int(shared_port.MAY_SHARE_PORT)))
+    )
 
 
 def listen_on_all_addresses(
-    server: grpc.Server | grpc.aio.Server, *, host_name: str, port: int, options: Options
+    server: grpc.Server | grpc.aio.Server, *, host_name: str, port: int, options: GrpcServerOptions
 ) -> int:
     """Make a server listen on every address of a host name, and return the port.
 
@@ -421,14 +430,14 @@ def listen_on_all_addresses(
         host_name: Name or literal address of this machine; `localhost` stands for both loopback addresses, if the
             machine has them.
         port: The port; 0: any free port, on the first address only.
-        options: The options of the server, from `with_port_sharing`.
+        options: The options of the server, from `with_reuse_port_option`.
 
     Raises:
         ConflictError: The port is taken.
         OperationError: The name is unknown or not of this machine, or the port needs more rights.
     """
     place = f"[{host_name}]:{port}" if ":" in host_name else f"{host_name}:{port}"
-    is_shared = bool(dict(options)[_REUSE_PORT])
+    is_shared = bool(dict(options)[_REUSE_PORT_OPTION])
     try:
         free = [each for each in resolve_addresses(host_name) if _is_bindable(*each, port=port, is_shared=is_shared)]
     except OSError as error:

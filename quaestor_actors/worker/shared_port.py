@@ -23,7 +23,7 @@ A cluster checks a member's port before each start.
 Otherwise, a second server on a taken port must fail, not silently get half of the requests.
 """
 
-_ATTACH_FILTER, _DETACH_FILTER = 51, 68
+_SO_ATTACH_REUSEPORT_CBPF, _SO_DETACH_REUSEPORT_BPF = 51, 68
 """The socket options that attach and detach a SO_REUSEPORT filter.
 
 The module `socket` does not name them.
@@ -31,7 +31,7 @@ The module `socket` does not name them.
 
 _SHARED_LISTENER_OPTIONS = (socket.SO_ACCEPTCONN, socket.SO_REUSEPORT)
 
-_SUCCESSOR_FILTER = struct.pack("HBBI", 0x06, 0, 0, 1)
+_SUCCESSOR_BPF_PROGRAM = struct.pack("HBBI", 0x06, 0, 0, 1)
 """The BPF program `return 1`, which sends connections to the second socket that listens on a port.
 
 If there is no such socket, Linux ignores the program.
@@ -40,16 +40,16 @@ If there is no such socket, Linux ignores the program.
 
 def route_to_successor(port: int) -> None:
     """Send all new connections on a shared port to the successor process, if there is one."""
-    program = ctypes.create_string_buffer(_SUCCESSOR_FILTER)
-    _set_listener_option(port, _ATTACH_FILTER, struct.pack("HP", 1, ctypes.addressof(program)))
+    program = ctypes.create_string_buffer(_SUCCESSOR_BPF_PROGRAM)
+    _set_listener_option(port, _SO_ATTACH_REUSEPORT_CBPF, struct.pack("HP", 1, ctypes.addressof(program)))
 
 
-def spread_evenly(port: int) -> None:
+def stop_routing_to_successor(port: int) -> None:
     """Spread new connections over all processes on the port again.
 
     The next successor must not get all of them at once.
     """
-    _set_listener_option(port, _DETACH_FILTER, struct.pack("i", 0))
+    _set_listener_option(port, _SO_DETACH_REUSEPORT_BPF, struct.pack("i", 0))
 
 
 def close_connections(port: int) -> None:
@@ -58,7 +58,7 @@ def close_connections(port: int) -> None:
     When gRPC's server stops, it answers requests that have just arrived with CANCELLED, which no client retries. With
     an ended connection, a request has not reached a server, and clients try another one.
     """
-    for number, one in _iter_sockets(port):
+    for number, one in _iter_sockets_on_port(port):
         if one.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
             # gRPC logs an error if its socket stops listening. So it gets one that nobody can reach.
             with socket.socket(socket.AF_UNIX) as unreachable:
@@ -66,21 +66,21 @@ def close_connections(port: int) -> None:
                 unreachable.listen()
                 unreachable.settimeout(0)
                 os.dup2(unreachable.fileno(), number, inheritable=False)
-    for _, one in _iter_sockets(port):
+    for _, one in _iter_sockets_on_port(port):
         # The other side may have been faster.
         with suppress(OSError):
             one.shutdown(socket.SHUT_RDWR)
 
 
 def _set_listener_option(port: int, option: int, value: bytes) -> None:
-    for _, one in _iter_sockets(port):
+    for _, one in _iter_sockets_on_port(port):
         if all(map(partial(one.getsockopt, socket.SOL_SOCKET), _SHARED_LISTENER_OPTIONS)):
             # Systems that only resemble Linux, such as gVisor, have no filters. Then clients need another try.
             with suppress(OSError):
                 one.setsockopt(socket.SOL_SOCKET, option, value)
 
 
-def _iter_sockets(port: int) -> Iterator[tuple[int, socket.socket]]:
+def _iter_sockets_on_port(port: int) -> Iterator[tuple[int, socket.socket]]:
     """Yield the descriptor and a copy of each socket of this process that has the given local port.
 
     gRPC does not expose its sockets.

@@ -16,16 +16,16 @@ MIN_WINDOW_S = 3.0
 MAX_WINDOW_S = 60.0
 """The longest window over which throughput is measured.
 
-The window ends now, and is the shortest one that has `ENOUGH_REQUESTS` requests. Over a shorter time, chance would move
-clients to and fro between equal servers.
+The window ends now, and is the shortest one that has `TARGET_REQUESTS_PER_WINDOW` requests. Over a shorter time, chance
+would move clients to and fro between equal servers.
 """
 
-ENOUGH_REQUESTS = 600
+TARGET_REQUESTS_PER_WINDOW = 600
 
-FIRST_REPORT_S = 1.0
+MIN_STARTUP_WINDOW_S = 1.0
 """The minimum measurement window for a server that has just started, instead of `MIN_WINDOW_S`."""
 
-MIN_REQUESTS = 10
+MIN_REQUESTS_PER_WINDOW = 10
 """The minimum number of ended requests for a measurement. Fewer say nothing about the speed."""
 
 WAITING_REQUEST_WEIGHT = 0.1
@@ -43,11 +43,11 @@ class Throughput(NamedTuple):
     ended_per_s: float
     failed_per_s: float
     """The failed requests per second. They are included in `ended_per_s`."""
-    busy: float
+    mean_busy_requests: float
     """The mean number of requests that the service was working on during the window."""
 
 
-class _CountSample(NamedTuple):
+class _RequestCountSample(NamedTuple):
     """The cumulative request counters at one point in time."""
 
     at: float
@@ -69,10 +69,10 @@ class ThroughputMeter:
         self.ended_requests = 0
         self.failed_requests = 0
         self._busy_s = 0.0
-        self._worked_s = 0.0
+        self._active_time_s = 0.0
         self._last_update_at = 0.0
         self._next_sample_at = 0.0
-        self._samples: deque[_CountSample] = deque()
+        self._samples: deque[_RequestCountSample] = deque()
 
     def advance_to(self, now: float, *, running: float, capacity: int) -> None:
         """Account for the requests that were running since the last update.
@@ -80,26 +80,28 @@ class ThroughputMeter:
         Call this before their number changes.
         """
         if self._samples and running:
-            self._worked_s += now - self._last_update_at
+            self._active_time_s += now - self._last_update_at
             in_work = min(running, capacity)
             self._busy_s += (in_work + WAITING_REQUEST_WEIGHT * (running - in_work)) * (now - self._last_update_at)
         self._last_update_at = now
-        if self._worked_s >= self._next_sample_at:
-            self._next_sample_at = self._worked_s + SAMPLE_INTERVAL_S
-            self._samples.append(_CountSample(self._worked_s, self.ended_requests, self.failed_requests, self._busy_s))
-            while self._samples[0].at < self._worked_s - MAX_WINDOW_S:
+        if self._active_time_s >= self._next_sample_at:
+            self._next_sample_at = self._active_time_s + SAMPLE_INTERVAL_S
+            self._samples.append(
+                _RequestCountSample(self._active_time_s, self.ended_requests, self.failed_requests, self._busy_s)
+            )
+            while self._samples[0].at < self._active_time_s - MAX_WINDOW_S:
                 self._samples.popleft()
 
     def measure(self) -> Throughput | None:
         """Return the throughput up to the last `advance_to`, or None if there were too few requests."""
         for sample in reversed(self._samples):
-            period_s = self._worked_s - sample.at
-            if period_s >= MIN_WINDOW_S and self.ended_requests - sample.ended_requests >= ENOUGH_REQUESTS:
+            period_s = self._active_time_s - sample.at
+            if period_s >= MIN_WINDOW_S and self.ended_requests - sample.ended_requests >= TARGET_REQUESTS_PER_WINDOW:
                 break
-        if period_s < FIRST_REPORT_S or self.ended_requests - sample.ended_requests < MIN_REQUESTS:
+        if period_s < MIN_STARTUP_WINDOW_S or self.ended_requests - sample.ended_requests < MIN_REQUESTS_PER_WINDOW:
             return None
         return Throughput(
             ended_per_s=(self.ended_requests - sample.ended_requests) / period_s,
             failed_per_s=(self.failed_requests - sample.failed_requests) / period_s,
-            busy=(self._busy_s - sample.busy_s) / period_s,
+            mean_busy_requests=(self._busy_s - sample.busy_s) / period_s,
         )

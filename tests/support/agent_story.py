@@ -8,13 +8,13 @@ from typing import Self
 from quaestor_actors.core.agent import group
 from quaestor_actors.core.agent.state import DeadlinesDue, Event, MemberFactReported, StartAll
 from quaestor_actors.core.member.state import (
-    BecameIdle,
     Effect,
     Fact,
     Health,
     HealthReported,
     MemberRules,
     MemoryMeasured,
+    ProcessBecameIdle,
     ProcessExited,
     ProcessSpawned,
     SupervisedMember,
@@ -25,7 +25,7 @@ from quaestor_actors.core.states import MemberState
 
 RULES = MemberRules(shutdown_deadline_s=45.0, backoff=Backoff(initial_s=0.5, jitter=0.0))
 DRAINED = replace(RULES, drain_s=10.0)
-LARGE = replace(RULES, recycling_bytes=500_000_000)
+LARGE = replace(RULES, recycling_memory_bytes=500_000_000)
 STARTING, SERVING, DEGRADED = MemberState.STARTING, MemberState.SERVING, MemberState.DEGRADED
 DRAINING, STOPPING = MemberState.DRAINING, MemberState.STOPPING
 STOPPED, BACKING_OFF = MemberState.STOPPED, MemberState.BACKING_OFF
@@ -39,14 +39,14 @@ class AgentStory:
     ) -> None:
         self.rules = rules
         self.draw = draw
-        self.group = group.create_group(by_name("f1", members))
+        self.group = group.create_agent_state(by_name("f1", members))
         self.now = 100.0
         self.effects: tuple[Effect, ...] = ()
         self.feed(start or StartAll())
 
     def feed(self, *events: Event, after_s: float = 0.0) -> Self:
         self.now += after_s
-        self.group, self.effects = group.decide_group(self.group, events, self.now, self.rules, self.draw)
+        self.group, self.effects = group.apply_agent_events(self.group, events, self.now, self.rules, self.draw)
         return self
 
     def fact(self, number: int, fact: Fact, *, after_s: float = 0.0) -> Self:
@@ -94,7 +94,7 @@ class Story(AgentStory):
         return self.fact(number, ProcessExited(incarnation=self.member(number).incarnation, reason="exited"))
 
     def idle(self, number: int = 1) -> Self:
-        return self.fact(number, BecameIdle(incarnation=self.member(number).incarnation, detail="no request"))
+        return self.fact(number, ProcessBecameIdle(incarnation=self.member(number).incarnation, detail="no request"))
 
     def large(self, *numbers: int) -> Self:
         for number in numbers:

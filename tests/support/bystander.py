@@ -100,7 +100,9 @@ class Bystander:
         """Remember the recorded incarnations: no later process may have one of these numbers."""
         numbers = self._last_numbers.setdefault(path, {})
         for name, each in group.members.items():
-            waits_for_port = each.state is MemberState.STARTING and each.process is None and not each.foreign
+            waits_for_port = (
+                each.state is MemberState.STARTING and each.process is None and not each.has_foreign_process
+            )
             numbers[name] = max(numbers.get(name, 0), each.incarnation - waits_for_port)
 
     def sees_loss_of_notes(self, path: str) -> None:

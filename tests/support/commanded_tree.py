@@ -19,20 +19,24 @@ import pytest
 from support.simple_tree import SimpleTree, simple_tree
 
 from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
-from quaestor_actors.actors.messages.launcher import AgentScaled, ReloadRequested, ShowConfiguration
+from quaestor_actors.actors.messages.launcher import AgentScaled, ReloadRequested, UpdateConfigurationView
 from quaestor_actors.actors.messages.operator import PlanReply, PlanRequest
 from quaestor_actors.actors.messages.view import ConfigurationView
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.records import runtime_directory
-from quaestor_actors.adapters.records.runtime_directory import SYSTEM_FILE_NAME, SystemRecord, serialize_system_record
+from quaestor_actors.adapters.records.runtime_directory import (
+    ACTOR_SYSTEM_FILE_NAME,
+    ActorSystemRecord,
+    serialize_system_record,
+)
 from quaestor_actors.cli.commands import apply, host_by_host, plan, wait
 from quaestor_actors.cli.terminal import following
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConfigError
 from quaestor_actors.operations.actions import trial
 from quaestor_actors.operations.queries import hosts
-from quaestor_actors.operations.queries.configuration import ConfigurationReading, read_cluster
-from quaestor_actors.operations.queries.history import load_cluster_history, require_entry
+from quaestor_actors.operations.queries.configuration import ConfigurationReading, read_cluster_config
+from quaestor_actors.operations.queries.history import load_cluster_history, require_history_entry
 from quaestor_actors.util.atomic_file import write_atomically
 
 LAUNCHER_PID = 4711
@@ -86,7 +90,7 @@ class CommandedTree:
         view = ConfigurationView(
             number=self._number, result="good", reason="", at=0.0, by="anna", how=how, former=self._number
         )
-        self.tree.send(self.tree.root, ShowConfiguration(view=view))
+        self.tree.send(self.tree.root, UpdateConfigurationView(view=view))
         self.tree.settle()
 
     def take_files(self, how: str, entry: int = 0) -> None:
@@ -95,8 +99,10 @@ class CommandedTree:
         self.note_configuration(how)
 
     def _read(self, entry: int = 0) -> ClusterSpec:
-        former = require_entry(load_cluster_history(self.tree.spec.name)[1], entry).configuration if entry else None
-        reading = read_cluster(self.tree.directory, previous=former)
+        former = (
+            require_history_entry(load_cluster_history(self.tree.spec.name)[1], entry).configuration if entry else None
+        )
+        reading = read_cluster_config(self.tree.directory, previous=former)
         return replace(reading.spec, origin=reading.configuration)
 
     def _answer(self, request: ConfigurationRequest) -> ConfigurationReply:
@@ -167,9 +173,11 @@ def commanded_tree(directory: Path, spec: ClusterSpec, monkeypatch: pytest.Monke
 
 def _publish(base: Path, name: str, *, configuration: Path) -> None:
     directory = runtime_directory.make_private_directory(runtime_directory.make_private_directory(base) / name)
-    (directory / runtime_directory.ADMIN_PID_NAME).write_text(f"{os.getpid()} {read_start_ticks(os.getpid())}")
-    record = SystemRecord(admin_port=1, root_address="127.0.0.1:1", configuration=str(configuration))
-    write_atomically(directory / SYSTEM_FILE_NAME, serialize_system_record(record))
+    (directory / runtime_directory.ACTOR_SYSTEM_PID_FILE_NAME).write_text(
+        f"{os.getpid()} {read_start_ticks(os.getpid())}"
+    )
+    record = ActorSystemRecord(admin_port=1, root_address="127.0.0.1:1", configuration=str(configuration))
+    write_atomically(directory / ACTOR_SYSTEM_FILE_NAME, serialize_system_record(record))
     cookie = directory / "cookie"
     cookie.write_bytes(bytes(range(32)))
     cookie.chmod(0o600)

@@ -34,7 +34,7 @@ from quaestor_actors.core.registry.owner_record import LeaseOwner
 from quaestor_actors.core.states import HealthCheckStatus
 from quaestor_actors.operations.views.events import HostEvent, build_host_events_listing
 from quaestor_actors.operations.views.explain import MemberExplanation
-from quaestor_actors.operations.views.explain_service import ServiceExplanation, build_service_listing
+from quaestor_actors.operations.views.explain_service import ServiceExplanation, build_service_explain_listing
 from quaestor_actors.operations.views.hosts import build_hosts_listing
 from quaestor_actors.operations.views.listing import OutputListing
 from quaestor_actors.operations.views.plan import build_plan_listing
@@ -49,7 +49,7 @@ from quaestor_actors.operations.views.registry import (
 from quaestor_actors.operations.views.status import ClusterStatus, build_status_listing, with_loads
 from quaestor_actors.operations.views.top import MachineLoad, TopMeasurements, build_top_listing
 from quaestor_actors.operations.views.tree import build_tree_listing
-from quaestor_actors.operations.views.xds import XdsClientRow, build_clients_listing
+from quaestor_actors.operations.views.xds import XdsClientRow, build_xds_clients_listing
 
 NOW = 1_000_000.0
 
@@ -169,7 +169,7 @@ def entry(host: str, *, owner: str = "unknown", record: LeaseOwner | None = None
     """Return a registered location, by default of Worker at port 5161."""
     lease = more.pop("lease", None)
     place = {"service_name": "Worker", "host_name": host, "port": 5161, **more}
-    return RegistryEntry(location=Location(**place), owner=owner, record=record, lease=lease)
+    return RegistryEntry(location=Location(**place), owner=owner, owner_record=record, lease=lease)
 
 
 HELLO = LeaseOwner(cluster="hello-world-of-many-machines", host="a1.rack-7.example.net", pid=4121)
@@ -367,11 +367,11 @@ def load_view(port: int, load: float | None, *, service: str = "Worker") -> Load
 
 
 MEASURED = TopMeasurements(
-    usages={
+    usage_by_pid={
         4121: SessionUsage(cpu_percent=12.34, memory_bytes=40_960_000),
         4123: SessionUsage(cpu_percent=None, memory_bytes=3_000_000_000),
     },
-    machine=MachineLoad(load_average=5.694, processors=2, memory_percent=61.5),
+    machine=MachineLoad(load_average=5.694, cpu_count=2, memory_percent=61.5),
 )
 """The usage of the members of `TROUBLED`."""
 LOADS = (load_view(5161, 0.25), load_view(5161, 0.75, service="Report"), load_view(5163, None))
@@ -413,7 +413,7 @@ SERVICE = ServiceExplanation(
     service="Worker",
     entries=CONTENTS.entries[:2],
     loads={"10.0.0.7:5161": LoadView(service="Worker", address="10.0.0.7:5161", standing="offered", load=0.25)},
-    clients=XDS_CLIENTS,
+    xds_clients=XDS_CLIENTS,
     events=tuple(event for event in reversed(EVENTS) if event.subject.startswith("Worker at ")),
     now=NOW,
 )
@@ -425,7 +425,7 @@ RECEIVERS = [
         channel="mail",
         incidents=("Worker/2", "host a3"),
         unsent_count=0,
-        problem="",
+        delivery_error="",
         test_outcome=DeliveryOutcome(),
     ),
     NotifyRow(
@@ -433,7 +433,7 @@ RECEIVERS = [
         channel="webhook",
         incidents=(),
         unsent_count=2,
-        problem="",
+        delivery_error="",
         test_outcome=DeliveryOutcome(problem="HTTP 404 Not Found"),
     ),
 ]
@@ -476,8 +476,8 @@ def listings() -> dict[str, OutputListing[Any]]:
         "notify": build_notify_listing(RECEIVERS),
         "version": build_version_listing(),
         "hosts": build_hosts_listing(ON_HOSTS),
-        "explain-service": build_service_listing(SERVICE, zone=UTC),
-        "xds": build_clients_listing(XDS_CLIENTS, cluster="demo", addresses=["localhost:18000"], now=NOW),
+        "explain-service": build_service_explain_listing(SERVICE, zone=UTC),
+        "xds": build_xds_clients_listing(XDS_CLIENTS, cluster="demo", addresses=["localhost:18000"], now=NOW),
         "status-of-hosts": build_status_listing(ON_HOSTS),
         "top": build_top_listing(with_loads(TROUBLED, {"": LOADS}, is_complete=False), MEASURED),
         "top-of-hosts": build_top_listing(with_loads(ON_HOSTS, {"a2": LOADS}, is_complete=False), MEASURED),

@@ -13,7 +13,7 @@ from random import Random
 from support.hostile_frames import PickleBomb
 
 from quaestor_actors.transport.frames import to_wire
-from quaestor_actors.transport.sealing import MAX_AGE_S, FrameKind, Sealer
+from quaestor_actors.transport.sealing import MAX_FRAME_AGE_S, FrameKind, Sealer
 
 MOST_OPEN = 100
 """The limit of connections that are open at the same time."""
@@ -63,7 +63,7 @@ class Forger:
 
     def old(self, destination: bytes, chance: Random) -> bytes:
         """The frame was recorded long ago, or is from the future."""
-        return to_wire(self._sealed(destination, age_s=chance.choice([MAX_AGE_S + 60, 1e9, -60, -1e12])))
+        return to_wire(self._sealed(destination, age_s=chance.choice([MAX_FRAME_AGE_S + 60, 1e9, -60, -1e12])))
 
     def acknowledgement(self, destination: bytes, chance: Random) -> bytes:
         """The frame acknowledges a message that was never sent."""

@@ -21,23 +21,33 @@ from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.etcd.inline_store import InlineStoreRunner
 from quaestor_actors.adapters.etcd.memory import MemoryStore
 from quaestor_actors.adapters.etcd.store import EtcdStore
-from quaestor_actors.adapters.etcd.store_thread import RequestPerformer, StoreThread
+from quaestor_actors.adapters.etcd.store_thread import StoreRequestExecutor, StoreThread
 from quaestor_actors.adapters.health.grpc_health import HealthReport, HealthTarget, HealthTiming, HealthWatch
-from quaestor_actors.adapters.health.idleness import IdlenessWatch, IdleTarget
+from quaestor_actors.adapters.health.idleness import IdlenessPoller, IdlenessTarget
 from quaestor_actors.adapters.machine.descriptors import DescriptorSet
 from quaestor_actors.adapters.machine.mailbox import Mailbox
 from quaestor_actors.adapters.machine.timer import Timer
 from quaestor_actors.adapters.members import fencing_watchdog, start_prerequisites
-from quaestor_actors.adapters.members.floating_processes import FloatingProcesses
+from quaestor_actors.adapters.members.floating_processes import FloatingMemberKiller
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.adapters.output.file_watch import OneShotFileWatch
 from quaestor_actors.core.agent.launch import LaunchSpec
-from quaestor_actors.core.balancing.live_view import LiveEntry, LiveView, LocationOffered, OfferStatus, ServiceLocations
+from quaestor_actors.core.balancing.live_view import (
+    LiveLocation,
+    LiveView,
+    LocationOffered,
+    OfferStatus,
+    ServiceLocations,
+)
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.objections import ProtocolViews, count_calls, find_objection
+from quaestor_actors.core.balancing.objections import (
+    PublishedLocations,
+    count_calls_by_address,
+    explain_unsafe_replacement,
+)
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.member.state import Health
-from quaestor_actors.core.offer_question import CountedCalls, OfferQuestion, ServiceAddress
+from quaestor_actors.core.offer_question import LocationCallCounts, ServiceAddress, SuccessorOfferQuery
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.registry.owner_record import LeaseOwner
 from quaestor_actors.core.registry.registrar_state import Event
@@ -161,7 +171,7 @@ class WorldProbe(HealthWatch[Target]):
 
     def __init__(self, world: World, timing: HealthTiming, on_report: Callable[[HealthReport[Target]], None]) -> None:
         self._world = world
-        self._timing = timing
+        self._health_timing = timing
         self._tell = on_report
         self._targets: dict[Target, HealthTarget] = {}
         self._seen: dict[Target, Health] = {}
@@ -195,7 +205,7 @@ class WorldProbe(HealthWatch[Target]):
             self._seen[key] = self._world.health_of(process)
             return self._seen[key]
         # It does not answer. Its last health counts until a check reaches its deadline.
-        patience_s = self._timing.heartbeat_interval_s + self._timing.response_timeout_s
+        patience_s = self._health_timing.heartbeat_interval_s + self._health_timing.response_timeout_s
         overdue = self._world.clock.now() >= self._world.hung_at[process.start_ticks] + patience_s
         return Health.TIMEOUT if overdue else self._seen.get(key)
 
@@ -209,7 +219,7 @@ class WorldIdleness:
         self._asked: dict[Target, int] = {}
         world.idleness.append(self)
 
-    def add(self, key: Target, target: IdleTarget) -> None:
+    def add(self, key: Target, target: IdlenessTarget) -> None:
         self._asked[key] = int(target.address.rpartition(":")[2])
 
     def remove(self, key: Target) -> None:
@@ -237,7 +247,7 @@ class DirectLink:
         on_crash: Callable[[BaseException], None],
     ) -> None:
         self._world = world
-        self._work = RequestPerformer(stores, prefix=prefix, owner=owner, on_event=on_event)
+        self._work = StoreRequestExecutor(stores, prefix=prefix, owner=owner, on_event=on_event)
         self._crash = on_crash
         self._tasks: set[asyncio.Task[None]] = set()
         world.links.append(self)
@@ -246,7 +256,7 @@ class DirectLink:
         """There is no thread."""
 
     def perform(self, effect: StoreRequest) -> None:
-        self._world.loop.call_soon(lambda: self._work.begin(self, effect))  # type: ignore[arg-type]  # all it needs
+        self._world.loop.call_soon(lambda: self._work.start_request(self, effect))  # type: ignore[arg-type]  # all it needs
         self._world.run_loop()
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
@@ -337,21 +347,30 @@ class RecordingBalancer:
         if self.traffic is not None:
             self.traffic.track_member(self.known, self._clock.now())
 
-    def count_calls(self, places: Sequence[ServiceAddress]) -> tuple[CountedCalls, ...]:
+    def count_calls(self, places: Sequence[ServiceAddress]) -> tuple[LocationCallCounts, ...]:
         self.looks += 1
         self.follow_traffic()
-        return () if self.traffic is None else count_calls(self._view(lambda _: False), places, self.traffic.counts)
+        return (
+            ()
+            if self.traffic is None
+            else count_calls_by_address(self._view(lambda _: False), places, self.traffic.counts)
+        )
 
-    def find_objections(self, questions: Iterable[OfferQuestion]) -> tuple[str, ...]:
+    def find_objections(self, questions: Iterable[SuccessorOfferQuery]) -> tuple[str, ...]:
         """Every location is offered, unless `World.withholds` says otherwise."""
-        return tuple(find_objection(self._view(self._withholds), question, ProtocolViews()) for question in questions)
+        return tuple(
+            explain_unsafe_replacement(self._view(self._withholds), question, PublishedLocations())
+            for question in questions
+        )
 
     def _view(self, withholds: Callable[[Registration], bool]) -> LiveView:
-        entries: dict[tuple[str, str], dict[Location, LiveEntry]] = {}
+        entries: dict[tuple[str, str], dict[Location, LiveLocation]] = {}
         for location, registration in self.known.items():
-            entry = LiveEntry(registration=registration).with_health(Health.SERVING, "")
+            entry = LiveLocation(registration=registration).with_health(Health.SERVING, "")
             report = LoadReport(request_capacity=0 if withholds(registration) else 1, current_requests=0)
-            entries.setdefault((location.scope, location.service_name), {})[location] = entry.with_report(report, now=0)
+            entries.setdefault((location.scope, location.service_name), {})[location] = entry.with_load_report(
+                report, now=0
+            )
         return LiveView(
             services={key: ServiceLocations().with_all_entries_replaced(found) for key, found in entries.items()}
         )
@@ -434,7 +453,7 @@ class World:
         now = self.clock.now()
         ready = {timer.fd for timer in self.clock._timers if timer.at is not None and timer.at <= now}
         ready.update(mailbox.fd for mailbox in self.mailboxes if mailbox.is_readable)
-        ready.update(fd for fd, process in self.processes._descriptors.items() if process.ending is not None)
+        ready.update(fd for fd, process in self.processes._processes_by_pidfd.items() if process.ending is not None)
         return ready
 
     def _new_mailbox(self) -> FakeMailbox:
@@ -465,12 +484,12 @@ class World:
             OneShotFileWatch: NoFileWatch,
             start_prerequisites.describe_missing_prerequisite: lambda spec: self.lacking.get(spec.agent_type, ""),
             EtcdStore: lambda *_, **__: self.store,
-            FloatingProcesses: partial(Marked, self),
+            FloatingMemberKiller: partial(Marked, self),
             fencing_watchdog.ensure_watchdog: lambda _: self._start_warden(),
             Mailbox: self._new_mailbox,
             LoopThread: FakeLoop,
             HealthWatch: lambda timing, on_report, **_: WorldProbe(self, timing, on_report),
-            IdlenessWatch: lambda loop, on_idle: WorldIdleness(self, on_idle),  # noqa: ARG005 - by name
+            IdlenessPoller: lambda loop, on_idle: WorldIdleness(self, on_idle),  # noqa: ARG005 - by name
             MemoryStore: lambda: MemoryStore(self.clock.now),
             StoreThread: partial(DirectLink, self),
             InlineStoreRunner: lambda store, **others: DirectLink(self, [store], owner=None, **others),
@@ -484,5 +503,5 @@ class SimpleOutside(ActorEnvironment):
 
     substitutes: Mapping[Any, Callable[..., Any]]
 
-    def make(self, adapter: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    def create_adapter(self, adapter: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         return self.substitutes[adapter](*args, **kwargs)

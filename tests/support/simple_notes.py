@@ -11,7 +11,7 @@ from typing import Any
 
 from support.bystander import Bystander
 
-from quaestor_actors.adapters.records.state_file import StateFile
+from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.core.agent.state import AgentState
 
 
@@ -36,7 +36,7 @@ class Disk:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
-class SimpleNotes(StateFile):
+class SimpleNotes(AgentStateFile):
     """A real file whose last line may be incomplete."""
 
     def __init__(self, path: Path, disk: Disk) -> None:

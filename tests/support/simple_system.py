@@ -27,7 +27,7 @@ from quaestor_actors.actors.carrier import Carrier
 from quaestor_actors.actors.hosts.coordinator_actor import CoordinatorActor
 from quaestor_actors.actors.messages.supervision import CarriedActorMessage, CarriedAddress, MessageBatch
 from quaestor_actors.actors.registry.registry_actor import RegistryActor
-from quaestor_actors.adapters.records.state_file import StateFile
+from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.testing.clock import FakeTimer
 from quaestor_actors.testing.processes import FakeProcess
 
@@ -77,7 +77,7 @@ class SimpleSystem:
             measure_longest_cpu_wait_s=lambda pid: self.world.waited_s.get(pid, 0.0),
             set_title=lambda _title: None,
             log_to_stderr=lambda _level: None,
-            substitutes={**self.world.substitutes(), StateFile: self.disk.make_notes},
+            substitutes={**self.world.substitutes(), AgentStateFile: self.disk.make_notes},
         )
 
     def close(self) -> None:
@@ -111,7 +111,7 @@ class SimpleSystem:
         for address in self._actors:
             match self._instance(address):
                 case Carrier() as carrier if name in carrier.carried_actors:
-                    return CarriedAddress(process=carrier.myAddress, name=name)
+                    return CarriedAddress(carrier_address=carrier.myAddress, name=name)
                 case ProcessActor() as actor if hasattr(actor, "identity") and actor.identity.name == name:
                     return actor.myAddress
         raise KeyError(name)
@@ -119,7 +119,7 @@ class SimpleSystem:
     def process_of_actor(self, name: str) -> FakeProcess:
         """Return the process in which an actor runs."""
         address = self.address_of(name)
-        address = address.process if isinstance(address, CarriedAddress) else address
+        address = address.carrier_address if isinstance(address, CarriedAddress) else address
         return self._actors[address.actorAddressString]
 
     def create_actor(self, actor_class: type[ProcessActor]) -> Any:
@@ -134,7 +134,7 @@ class SimpleSystem:
     def send(self, address: Any, message: Any) -> None:
         """Send a message from outside, without delivering it yet."""
         if isinstance(address, CarriedAddress):
-            message, address = CarriedActorMessage(name=address.name, message=message), address.process
+            message, address = CarriedActorMessage(name=address.name, message=message), address.carrier_address
         self._base._pendingSends.append(PendingSend(self._base.actorRegistry[EXTERNAL].address, message, address))
 
     def release_held(self) -> None:

@@ -66,7 +66,7 @@ class SimEtcdStore(EtcdStore):
     def leave(self) -> None:
         """Go to the next server, because another kind of call has failed."""
         self._connection = None
-        self._failovers += 1
+        self._failover_count += 1
         self._on_close()
 
     def _ensure_connection(self) -> Any:

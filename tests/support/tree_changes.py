@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from support.simple_tree import SimpleTree
 
-from quaestor_actors.actors.messages.launcher import ChangeJudged, ReloadSpec
+from quaestor_actors.actors.messages.launcher import ReloadSpec, TrialVerdictReached
 from quaestor_actors.core.changes.plan import ChangePlan
 from quaestor_actors.core.changes.planning import RunningMember, plan_change
 from quaestor_actors.core.changes.verdict import ChangeVerdict, ConfigurationChange
@@ -35,7 +35,7 @@ class TreeChanges:
     @property
     def verdict(self) -> ChangeVerdict | None:
         """The root's verdict on the last change; None: there is none yet."""
-        verdicts = (each.verdict for each in self._tree.heard if isinstance(each, ChangeJudged))
+        verdicts = (each.verdict for each in self._tree.heard if isinstance(each, TrialVerdictReached))
         return next((each for each in verdicts if each.number == self._number), None)
 
     def commit(self) -> None:

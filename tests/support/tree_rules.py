@@ -14,7 +14,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from support.bystander import member_of
 from support.simple_tree import FIRST_PORT, SimpleTree
 
-from quaestor_actors.actors.agent.offer_requests import DELAY_LIMITS_S
+from quaestor_actors.actors.agent.offer_requests import RETRY_DELAY_RANGE_S
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.messages.agent import AgentChanged, MemberCommand
 from quaestor_actors.actors.messages.prober import HealthUpdate
@@ -244,7 +244,7 @@ class TreeRules(RuleBasedStateMachine):
         self.tree.reload(spec)
         if any(len(processes) > 1 for processes in self.tree.members.values()):
             # The question about each successor may reach the balancer before its registration, and is repeated.
-            self.tree.pass_time(2 * len(self.tree.members) * DELAY_LIMITS_S[0])
+            self.tree.pass_time(2 * len(self.tree.members) * RETRY_DELAY_RANGE_S[0])
 
     @rule(seconds=st.sampled_from([0.1, 1.0, 6.0, 20.0, 70.0]))
     def time_passes(self, seconds: float) -> None:

@@ -6,7 +6,7 @@ from quaestor_actors.actors.agent.member_processes import MemberProcesses
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.core.agent.adoption import plan_adoption
-from quaestor_actors.core.agent.group import GroupStep, resume_group
+from quaestor_actors.core.agent.group import AgentStateAndEffects, resume_agent_state
 from quaestor_actors.core.agent.state import AgentState, MembersReconfigured
 
 
@@ -16,7 +16,7 @@ def adopt_members(
     processes: MemberProcesses,
     recorded_group: AgentState,
     reconfiguration: MembersReconfigured,
-) -> GroupStep:
+) -> AgentStateAndEffects:
     """Adopt the members that the agent's previous supervisor left running, and kill their duplicates.
 
     Return the agent's state to continue with, and the effects that the previous supervisor may not have performed.
@@ -27,13 +27,15 @@ def adopt_members(
         alive_members=[member.member_id for member in recorded_group.all_processes if processes.adopt(member)],
         found_processes=processes.find_tagged_processes(),
         now=owner.env.clock(),
-        rules=specs.plan.rules,
+        rules=specs.plan.member_rules,
         change=reconfiguration.trial,
     )
-    for duplicate in plan.duplicates:
-        processes.end_duplicate(duplicate)
-    alive = [member.member_id for member in plan.group.all_processes if processes.adopt(member)]
-    if specs.plan.previous is not None:
-        specs.remember_spec(plan.group.members, specs.plan.previous)
+    for duplicate in plan.duplicate_processes:
+        processes.kill_duplicate_process(duplicate)
+    alive = [member.member_id for member in plan.agent_state.all_processes if processes.adopt(member)]
+    if specs.plan.previous_spec is not None:
+        specs.remember_members_spec(plan.agent_state.members, specs.plan.previous_spec)
     owner.log.info("adopted %d members", len(alive))
-    return resume_group(plan.group, alive, owner.env.clock(), specs.plan.rules, owner.env.random_fraction())
+    return resume_agent_state(
+        plan.agent_state, alive, owner.env.clock(), specs.plan.member_rules, owner.env.random_fraction()
+    )

@@ -10,28 +10,28 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from quaestor_actors.actors.agent.deferred_starts import DeferredStarts
+from quaestor_actors.actors.agent.deferred_starts import MemberStarter
 from quaestor_actors.actors.agent.host_starts import HostStartLimiter
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.carrier import CarriedActor
-from quaestor_actors.actors.event_ring import EventRing
-from quaestor_actors.adapters.records.job_file import JobFile
+from quaestor_actors.actors.event_ring import EventRecorder
+from quaestor_actors.adapters.records.job_file import JobHistoryFile
 from quaestor_actors.core.agent import start_slots
-from quaestor_actors.core.agent.group import GroupStep, decide_group, find_next_deadline
+from quaestor_actors.core.agent.group import AgentStateAndEffects, apply_agent_events, find_next_agent_deadline
 from quaestor_actors.core.agent.state import AgentState, Event
 
 if TYPE_CHECKING:
-    from quaestor_actors.actors.agent.job_runs import JobRuns
+    from quaestor_actors.actors.agent.job_runs import JobRunManager
 
 WAKE_KEY = "deadlines"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class DecisionMoment:
+class DecisionInputs:
     """The current time and the random number that are passed to one call of an agent's state machine."""
 
     now: float
-    draw: float
+    random_fraction: float
 
 
 class AgentDecider:
@@ -44,10 +44,10 @@ class AgentDecider:
         self,
         owner: CarriedActor,
         specs: AgentSpecifications,
-        starts: DeferredStarts,
+        starts: MemberStarter,
         *,
         log_directory: Path,
-        ring: EventRing,
+        ring: EventRecorder,
     ) -> None:
         """Create the decider, and load the job's run history if the agent is a job.
 
@@ -58,11 +58,11 @@ class AgentDecider:
         self._starts = starts
         self._log_directory = log_directory
         self._ring = ring
-        self.job: JobRuns | None = None
+        self.job: JobRunManager | None = None
         """The manager of the job's runs, or None if the agent is a service."""
-        self.sync_job()
+        self.sync_job_with_plan()
 
-    def sync_job(self) -> None:
+    def sync_job_with_plan(self) -> None:
         """Create, update or drop the manager of job runs, depending on whether the agent is now a job."""
         plan = self._specs.plan
         if plan.spec.job is None:
@@ -70,34 +70,36 @@ class AgentDecider:
             return
         if self.job is None:
             # Few clusters have jobs, and the libraries for them take memory.
-            from quaestor_actors.actors.agent.job_runs import JobRuns  # noqa: PLC0415
+            from quaestor_actors.actors.agent.job_runs import JobRunManager  # noqa: PLC0415
 
-            file = JobFile(self._log_directory, plan.spec.agent_type, runtime=self._specs.runtime_directory)
-            self.job = JobRuns(self._owner, file=file, ring=self._ring)
+            file = JobHistoryFile(self._log_directory, plan.spec.agent_type, runtime=self._specs.runtime_directory)
+            self.job = JobRunManager(self._owner, file=file, ring=self._ring)
         self.job.apply_plan(plan, plan.spec.job)
 
-    def sample_moment(self) -> DecisionMoment:
+    def sample_decision_inputs(self) -> DecisionInputs:
         """Return the current time, and a new random number."""
-        return DecisionMoment(now=self._owner.env.clock(), draw=self._owner.env.random_fraction())
+        return DecisionInputs(now=self._owner.env.clock(), random_fraction=self._owner.env.random_fraction())
 
-    def decide(self, group: AgentState, events: Sequence[Event], at: DecisionMoment) -> GroupStep:
+    def decide(self, group: AgentState, events: Sequence[Event], at: DecisionInputs) -> AgentStateAndEffects:
         """Apply events to the agent's state, and return the new state and the effects to perform.
 
         Other agents get the start slots that this frees.
         """
-        limiter = self._owner.get_shared_part(HostStartLimiter) if self._specs.plan.rules.needs_start_slot else None
+        limiter = (
+            self._owner.get_shared_part(HostStartLimiter) if self._specs.plan.member_rules.needs_start_slot else None
+        )
         if self.job is not None:
-            group, effects = self.job.decide(group, events, at.now, at.draw)
+            group, effects = self.job.decide(group, events, at.now, at.random_fraction)
         else:
-            self._starts.observe_events(group, events, at.now)
-            rules, free = self._specs.choose_rules(group), None if limiter is None else limiter.free_slots
-            group, effects = decide_group(group, events, at.now, rules, at.draw, free_starts=free)
+            self._starts.update_floating_step(group, events, at.now)
+            rules, free = self._specs.choose_member_rules(group), None if limiter is None else limiter.free_slots
+            group, effects = apply_agent_events(group, events, at.now, rules, at.random_fraction, free_starts=free)
         if limiter is not None:
             start_times = start_slots.list_start_times(group)
-            limiter.update_agent(self._owner, start_times, waits=start_slots.is_waiting_for_slot(group))
+            limiter.record_agent_starts(self._owner, start_times, waits=start_slots.is_waiting_for_slot(group))
         return group, effects
 
     def schedule_next_decision(self, group: AgentState) -> None:
         """Schedule a wakeup of the supervisor for the next deadline of the agent or its job."""
-        times = (find_next_deadline(group), None if self.job is None else self.job.next_check_at)
+        times = (find_next_agent_deadline(group), None if self.job is None else self.job.next_check_at)
         self._owner.wake_at(WAKE_KEY, min((at for at in times if at is not None), default=None))

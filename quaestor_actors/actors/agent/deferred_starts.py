@@ -6,19 +6,19 @@ import signal
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
-from quaestor_actors.actors.agent.member_orphans import KILL_TIMEOUT_S, MemberOrphans
+from quaestor_actors.actors.agent.member_orphans import KILL_TIMEOUT_S, OrphanCleaner
 from quaestor_actors.actors.agent.member_processes import MemberExit, MemberProcesses
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.base import TreeActor
-from quaestor_actors.core.agent.launch import build_launch_spec, compute_fingerprints
-from quaestor_actors.core.agent.replacement import predict_immediate_starts
+from quaestor_actors.core.agent.launch import build_launch_spec, compute_launch_fingerprints
+from quaestor_actors.core.agent.replacement import predict_immediate_restarts
 from quaestor_actors.core.agent.state import AgentState, Event, MemberFactReported
 from quaestor_actors.core.hosts import floating_step
 from quaestor_actors.core.hosts.floating_step import FloatingStep
 from quaestor_actors.core.member.state import (
     EndOrphans,
     Fact,
-    PortHeld,
+    PortHeldByMember,
     SpawnFailed,
     SpawnProcess,
     StartDeferred,
@@ -40,14 +40,14 @@ SpawnResults = Mapping[SpawnProcess, MemberFactReported]
 """The outcome of each process start that was performed early, before the state machine asked for it."""
 
 
-class DeferredStarts:
+class MemberStarter:
     """Starts the members of one agent, and defers the starts that have to wait.
 
     A start may wait for a port, for the end of orphans, or for another host.
     """
 
     def __init__(
-        self, owner: TreeActor, specs: AgentSpecifications, processes: MemberProcesses, orphans: MemberOrphans
+        self, owner: TreeActor, specs: AgentSpecifications, processes: MemberProcesses, orphans: OrphanCleaner
     ) -> None:
         """Create the starter with no deferred starts.
 
@@ -57,22 +57,26 @@ class DeferredStarts:
         self._specs = specs
         self._processes = processes
         self._orphans = orphans
-        self._deferred_spawns: dict[SpawnProcess, StartDeferred | PortHeld] = {}
-        self.step = FloatingStep()
+        self._deferred_spawns: dict[SpawnProcess, StartDeferred | PortHeldByMember] = {}
+        self.floating_step_state = FloatingStep()
 
     @property
-    def _step_member_id(self) -> str:
+    def _floating_step_member_id(self) -> str:
         return str(MemberName.build(self._specs.plan.spec.agent_type, 1))
 
     def start(self, effect: SpawnProcess, group: AgentState) -> MemberFactReported:
         """Start a member's process, unless it has to wait or is not needed."""
         spec = self._specs.select_start_spec(effect.member_id, group)
-        fact: Fact | None = self._defer_for_orphans(effect, spec)
+        fact: Fact | None = self._defer_start_for_orphans(effect, spec)
         if fact is None and self._specs.plan.spec.step_digest:
             fact = self._begin_floating_step(effect, spec)
-            spec = spec if self.step.token is None else replace(spec, numbers=(1,), tokens=(self.step.token,))
+            spec = (
+                spec
+                if self.floating_step_state.token is None
+                else replace(spec, numbers=(1,), tokens=(self.floating_step_state.token,))
+            )
         fact = fact or self._processes.spawn(effect, spec, group.all_processes if spec.ports else ())
-        if isinstance(fact, StartDeferred | PortHeld):
+        if isinstance(fact, StartDeferred | PortHeldByMember):
             self._deferred_spawns[effect] = fact
         return MemberFactReported(member_id=effect.member_id, fact=fact)
 
@@ -82,7 +86,7 @@ class DeferredStarts:
         Only the replacements that the decision on these exits will ask for are started.
         """
         facts = {each.member_id: each.fact for each in exits}
-        starts = predict_immediate_starts(group, facts, now, self._specs.plan.rules)
+        starts = predict_immediate_restarts(group, facts, now, self._specs.plan.member_rules)
         return {effect: self.start(effect, group) for effect in starts}
 
     def end_orphans(self, effect: EndOrphans) -> None:
@@ -98,9 +102,9 @@ class DeferredStarts:
     def _signal_orphans(self, member_id: str, number: signal.Signals) -> None:
         for process in self._processes.find_orphans(member_id):
             if process.pid not in self._orphans.signalled_pids:
-                self._orphans.end_process(member_id, process, number)
+                self._orphans.end_orphan(member_id, process, number)
 
-    def _defer_for_orphans(self, effect: SpawnProcess, spec: AgentSpec) -> StartDeferred | None:
+    def _defer_start_for_orphans(self, effect: SpawnProcess, spec: AgentSpec) -> StartDeferred | None:
         """End the orphans of a member that must never run twice, and defer its start until they are gone."""
         if not spec.never_run_twice or effect.member_id != strip_successor_suffix(effect.member_id):
             return None
@@ -113,55 +117,59 @@ class DeferredStarts:
 
     def _begin_floating_step(self, effect: SpawnProcess, spec: AgentSpec) -> Fact | None:
         plan = self._specs.plan
-        self.step, fact = floating_step.decide_start(
-            self.step,
-            plan.step_permit,
+        self.floating_step_state, fact = floating_step.decide_step_start(
+            self.floating_step_state,
+            plan.one_off_step_permission,
             incarnation=effect.incarnation,
             # The last good specification may be one in which the step did not float.
             digest=spec.step_digest or build_launch_spec(spec, 1).fingerprint,
-            previous_digest="" if plan.previous is None else plan.previous.step_digest,
+            previous_digest="" if plan.previous_spec is None else plan.previous_spec.step_digest,
         )
         return fact
 
-    def observe_events(self, group: AgentState, events: Iterable[Event], now: float) -> None:
+    def update_floating_step(self, group: AgentState, events: Iterable[Event], now: float) -> None:
         """Apply the agent's next events to the state of its floating one-off step.
 
         Call this before the agent's state machine decides on them.
         """
-        is_step = self._specs.plan.spec.step_digest or self.step.token is not None
-        if is_step and (member := group.members.get(self._step_member_id)) is not None:
-            self.step = floating_step.apply_events(self.step, member, events, now, self._specs.plan.rules)
+        is_step = self._specs.plan.spec.step_digest or self.floating_step_state.token is not None
+        if is_step and (member := group.members.get(self._floating_step_member_id)) is not None:
+            self.floating_step_state = floating_step.apply_events_to_step(
+                self.floating_step_state, member, events, now, self._specs.plan.member_rules
+            )
 
-    def retry_deferred(self, group: AgentState) -> list[MemberFactReported]:
+    def retry_deferred_starts(self, group: AgentState) -> list[MemberFactReported]:
         """Retry the deferred member starts, and return the outcomes that have changed.
 
         Call this after decisions.
         """
         waiting, self._deferred_spawns, facts = self._deferred_spawns, {}, []
         for effect, before in waiting.items():
-            if not self._is_still_wanted(effect, group):
+            if not self._is_start_still_wanted(effect, group):
                 failed = SpawnFailed(incarnation=effect.incarnation, reason=f"not started while it {before.reason}")
                 facts.append(MemberFactReported(member_id=effect.member_id, fact=failed))
-            elif isinstance(before, PortHeld) and self._is_port_taken(effect, group, before.port):
+            elif isinstance(before, PortHeldByMember) and self._is_port_taken(effect, group, before.port):
                 self._deferred_spawns[effect] = before
             elif (found := self.start(effect, group)).fact != before:
                 facts.append(found)
         if not facts:
-            self.step = floating_step.drop_unused_claim(
-                self.step, self._specs.plan.step_permit, group.members.get(self._step_member_id)
+            self.floating_step_state = floating_step.drop_unused_claim(
+                self.floating_step_state,
+                self._specs.plan.one_off_step_permission,
+                group.members.get(self._floating_step_member_id),
             )
-            if any(isinstance(each, PortHeld) for each in self._deferred_spawns.values()):
+            if any(isinstance(each, PortHeldByMember) for each in self._deferred_spawns.values()):
                 self._owner.wake_at(WAKE_KEY, self._owner.env.clock() + PORT_POLL_INTERVAL_S)
         return facts
 
     def _is_port_taken(self, effect: SpawnProcess, group: AgentState, port: int) -> bool:
         return self._owner.env.ports.is_taken(self._specs.select_start_spec(effect.member_id, group).host_name, port)
 
-    def _is_still_wanted(self, effect: SpawnProcess, group: AgentState) -> bool:
+    def _is_start_still_wanted(self, effect: SpawnProcess, group: AgentState) -> bool:
         """Return whether a member still waits for this deferred start, with an unchanged specification."""
         member = group.find_process(effect.member_id)
-        if member is None or not member.is_deferred or member.incarnation != effect.incarnation:
+        if member is None or not member.is_start_deferred or member.incarnation != effect.incarnation:
             return False
-        return member.fingerprint == compute_fingerprints(self._specs.select_start_spec(effect.member_id, group)).get(
-            strip_successor_suffix(effect.member_id)
-        )
+        return member.fingerprint == compute_launch_fingerprints(
+            self._specs.select_start_spec(effect.member_id, group)
+        ).get(strip_successor_suffix(effect.member_id))

@@ -13,7 +13,7 @@ from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.adapters.members import start_prerequisites
 from quaestor_actors.core.agent.rolling import list_outdated_members
-from quaestor_actors.core.agent.state import AgentState, Event, GateClosed, GateOpened
+from quaestor_actors.core.agent.state import AgentState, Event, MemberStartsAllowed, MemberStartsBlocked
 from quaestor_actors.core.member.state import SupervisedMember
 from quaestor_actors.core.states import AgentPhase, MemberState
 from quaestor_actors.core.tree.cluster_agents import AgentReport, build_agent_report
@@ -22,7 +22,7 @@ WAKE_KEY = "prerequisites"
 POLL_INTERVAL_S = 2.0
 
 
-class AgentGate:
+class AgentStartGate:
     """Holds back an agent's members until their dependencies and prerequisites are met.
 
     Its methods return events for the agent's state machine.
@@ -54,7 +54,7 @@ class AgentGate:
     def open(self) -> tuple[Event, ...]:
         """Record that the agent's dependencies are met, and return the resulting events."""
         self._are_dependencies_met = True
-        return () if self.blocking_reason else (GateOpened(),)
+        return () if self.blocking_reason else (MemberStartsAllowed(),)
 
     def check_prerequisites(self) -> tuple[Event, ...]:
         """Check that the host has the agent's prerequisites, and return the resulting events.
@@ -63,24 +63,30 @@ class AgentGate:
         """
         plan = self._specs.plan
         if not self.blocking_reason or start_prerequisites.locate_executable(plan.spec) is plan.spec:
-            return self.check_new_plan()
+            return self.check_located_prerequisites()
         # The program has appeared in another of its possible places.
         self._specs.apply_plan(plan)
-        return (*self.check_new_plan(), self._specs.build_reconfigured_event())
+        return (*self.check_located_prerequisites(), self._specs.build_reconfigured_event())
 
-    def check_new_plan(self) -> tuple[Event, ...]:
+    def check_located_prerequisites(self) -> tuple[Event, ...]:
         """Check the agent's prerequisites without searching for its program again, and return the events.
 
         During a trial, members may start if the machine has everything for either specification. If only the new one
         misses a prerequisite, its trial fails, and members continue with the last good one. If only the previous one
         does, the new one is the remedy. Members never start while the root gives a `hold_reason`.
         """
-        spec, previous, hold_reason = self._specs.plan.spec, self._specs.plan.previous, self._specs.plan.hold_reason
-        can_run_previous = previous is not None and not self._owner.env.make(
+        spec, previous, hold_reason = (
+            self._specs.plan.spec,
+            self._specs.plan.previous_spec,
+            self._specs.plan.hold_reason,
+        )
+        can_run_previous = previous is not None and not self._owner.env.create_adapter(
             start_prerequisites.describe_missing_prerequisite, previous
         )
         missing_prerequisite = (
-            "" if can_run_previous else self._owner.env.make(start_prerequisites.describe_missing_prerequisite, spec)
+            ""
+            if can_run_previous
+            else self._owner.env.create_adapter(start_prerequisites.describe_missing_prerequisite, spec)
         )
         before, self.blocking_reason = self.blocking_reason, missing_prerequisite or hold_reason
         self._is_prerequisite_missing = bool(missing_prerequisite)
@@ -89,16 +95,16 @@ class AgentGate:
             return ()
         if self.blocking_reason:
             self._owner.log.warning("no member of %s can start: %s", spec.agent_type, self.blocking_reason)
-            return (GateClosed(reason=self.blocking_reason),)
+            return (MemberStartsBlocked(reason=self.blocking_reason),)
         self._owner.log.info("%s has everything that it needs", spec.agent_type)
-        return (GateOpened(),) if self._are_dependencies_met else ()
+        return (MemberStartsAllowed(),) if self._are_dependencies_met else ()
 
     def build_report(self, group: AgentState) -> AgentReport:
         """Build the report on the agent's state for the root actor.
 
         If only a prerequisite is missing, the agent counts as running: other agents may depend on members that serve.
         """
-        is_one_off = self._specs.plan.rules.is_one_off
+        is_one_off = self._specs.plan.member_rules.is_one_off
         awaits_only_prerequisites = (
             self._are_dependencies_met and self.blocking_reason and group.phase is AgentPhase.WAITING
         )
@@ -114,7 +120,11 @@ class AgentGate:
 
     def with_blocking_reason(self, member: SupervisedMember, configured: Mapping[str, str]) -> SupervisedMember:
         """Return a copy of a blocked member whose reason says what blocks it, or else the member unchanged."""
-        if self.blocking_reason and member.wanted and member.state in {MemberState.PENDING, MemberState.BACKING_OFF}:
+        if (
+            self.blocking_reason
+            and member.should_run
+            and member.state in {MemberState.PENDING, MemberState.BACKING_OFF}
+        ):
             return replace(member, reason=f"{self.blocking_reason}; waiting until this changes")
         if self.blocking_reason and list_outdated_members({member.member_id: member}, configured):
             return replace(member, reason=f"{member.reason}; not replaced yet, because {self.blocking_reason}")

@@ -1,6 +1,6 @@
 """Limits how many members start at once across the agents of one carrier.
 
-It carries out what `core.agent.start_slots` decides.
+It carries out what `core.agent.max_concurrent_starts` decides.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ import os
 
 from quaestor_actors.actors.carrier import CarriedActor, Carrier
 from quaestor_actors.core.agent import start_slots
-from quaestor_actors.core.agent.rules import STARTS_PER_CPU
+from quaestor_actors.core.agent.rules import CONCURRENT_STARTS_PER_CPU
 from quaestor_actors.core.agent.start_slots import StartSlots
 
 WAKE_KEY = "start slot"
@@ -24,14 +24,14 @@ class HostStartLimiter:
     def __init__(self, carrier: Carrier) -> None:
         """Create the limiter with all start slots free."""
         self._carrier = carrier
-        self._start_slots = StartSlots(capacity=STARTS_PER_CPU * (os.cpu_count() or 1))
+        self._start_slots = StartSlots(capacity=CONCURRENT_STARTS_PER_CPU * (os.cpu_count() or 1))
 
     @property
     def free_slots(self) -> int:
         """The number of members that may start now."""
         return start_slots.count_free_slots(self._start_slots, self._carrier.env.clock())
 
-    def update_agent(self, actor: CarriedActor, starts: tuple[float, ...], *, waits: bool) -> None:
+    def record_agent_starts(self, actor: CarriedActor, starts: tuple[float, ...], *, waits: bool) -> None:
         """Record which members of an agent are starting, and wake the supervisors that may now start more.
 
         Args:
@@ -40,12 +40,12 @@ class HostStartLimiter:
             waits: whether other members of the agent wait for a start slot.
         """
         before = self._start_slots
-        self._start_slots = start_slots.record_agent_starts(
+        self._start_slots = start_slots.record_starting_members(
             before, actor.identity.name, starts, has_waiting_members=waits
         )
         if self._start_slots is before:
             return
-        names, at = start_slots.select_next_agents(self._start_slots, self._carrier.env.clock())
+        names, at = start_slots.select_agents_to_start(self._start_slots, self._carrier.env.clock())
         carried = self._carrier.carried_actors
         for name in names:
             if name in carried:

@@ -17,7 +17,7 @@ from quaestor_actors.adapters.output.file_watch import OneShotFileWatch
 from quaestor_actors.util import paths
 
 POLL_INTERVAL_S = 5.0
-POLLS_PER_SIZE_CHECK = 12
+POLLS_PER_FILE_SIZE_CHECK = 12
 """The number of polls (a minute's worth) between two checks of the sizes of idle log files.
 
 Some file systems do not report writes.
@@ -28,7 +28,7 @@ FileState = tuple[int, int]
 
 
 @dataclass(frozen=True, slots=True)
-class _QuietFile:
+class _WatchedFile:
     """A file whose next change a supervisor waits for."""
 
     path: Path
@@ -43,7 +43,7 @@ class _WatchedDirectory:
 
     state: tuple[int, ...]
     """The directory's device, inode and optionally modification time, or empty if it does not exist."""
-    followers: dict[CarriedActor, Callable[[], None]] = field(default_factory=dict)
+    change_callbacks: dict[CarriedActor, Callable[[], None]] = field(default_factory=dict)
 
 
 class SharedHostMonitor:
@@ -54,11 +54,11 @@ class SharedHostMonitor:
 
     def __init__(self, carrier: Carrier) -> None:
         """Begin with nothing to watch."""
-        self.memory_kills = OomKillDetector()
+        self.oom_kill_detector = OomKillDetector()
         """The reader of the kernel's count of out-of-memory kills, which all members share."""
         self._carrier = carrier
-        self._file_watch = carrier.env.make(OneShotFileWatch)
-        self._quiet_files: dict[int, _QuietFile] = {}
+        self._file_watch = carrier.env.create_adapter(OneShotFileWatch)
+        self._watched_files: dict[int, _WatchedFile] = {}
         """The files whose next change a supervisor waits for, by watch descriptor."""
         self._directories: dict[tuple[Path, bool], _WatchedDirectory] = {}
         self._control_groups: dict[Path, MemberCgroups] = {}
@@ -74,7 +74,7 @@ class SharedHostMonitor:
         """
         return self._control_groups.setdefault(agents_directory, MemberCgroups(agents_directory))
 
-    def notify_on_change(
+    def notify_on_file_change(
         self, actor: CarriedActor, path: Path, state: FileState, on_change: Callable[[], None]
     ) -> bool:
         """Arrange to notify a supervisor of a file's next change, and return whether that succeeded.
@@ -88,7 +88,7 @@ class SharedHostMonitor:
         """
         if (number := self._file_watch.watch_file(path)) is None or _read_file_state(path) != state:
             return False
-        self._quiet_files[number] = _QuietFile(path, state, actor, on_change)
+        self._watched_files[number] = _WatchedFile(path, state, actor, on_change)
         return True
 
     def follow_directory(
@@ -101,37 +101,39 @@ class SharedHostMonitor:
         key = path, with_names
         if key not in self._directories:
             self._directories[key] = _WatchedDirectory(_read_directory_state(*key))
-        self._directories[key].followers[actor] = on_change
+        self._directories[key].change_callbacks[actor] = on_change
 
     def _report_changed_files(self) -> None:
         changed, is_incomplete = self._file_watch.read_triggered_watches()
-        for number in list(self._quiet_files) if is_incomplete else changed:
-            self._report_file(number)
+        for number in list(self._watched_files) if is_incomplete else changed:
+            self._report_file_change(number)
 
-    def _report_file(self, number: int) -> None:
-        if (file := self._quiet_files.pop(number, None)) is not None:
-            self._carrier.handle_readable(file.actor, file.on_change)
+    def _report_file_change(self, number: int) -> None:
+        if (file := self._watched_files.pop(number, None)) is not None:
+            self._carrier.run_descriptor_handler(file.actor, file.on_change)
 
     def _poll_host(self) -> None:
-        self.memory_kills.refresh_kill_count()
+        self.oom_kill_detector.refresh_kill_count()
         for groups in self._control_groups.values():
-            groups.remove_empty_groups()
+            groups.remove_empty_cgroups()
         for key, directory in self._directories.items():
             before, directory.state = directory.state, _read_directory_state(*key)
             if not directory.state or directory.state != before:
-                self._report_directory(directory)
+                self._report_directory_change(directory)
         self._poll_count += 1
-        if self._poll_count % POLLS_PER_SIZE_CHECK == 0:
+        if self._poll_count % POLLS_PER_FILE_SIZE_CHECK == 0:
             for number in [
-                number for number, file in self._quiet_files.items() if _read_file_state(file.path) != file.state
+                number for number, file in self._watched_files.items() if _read_file_state(file.path) != file.state
             ]:
-                self._report_file(number)
+                self._report_file_change(number)
         self._schedule_poll()
 
-    def _report_directory(self, directory: _WatchedDirectory) -> None:
-        directory.followers = {actor: act for actor, act in directory.followers.items() if self._carrier.carries(actor)}
-        for actor, on_change in list(directory.followers.items()):
-            self._carrier.handle_readable(actor, on_change)
+    def _report_directory_change(self, directory: _WatchedDirectory) -> None:
+        directory.change_callbacks = {
+            actor: act for actor, act in directory.change_callbacks.items() if self._carrier.is_running_actor(actor)
+        }
+        for actor, on_change in list(directory.change_callbacks.items()):
+            self._carrier.run_descriptor_handler(actor, on_change)
 
     def _schedule_poll(self) -> None:
         self._carrier.wake_at(self._poll_host, self._carrier.env.clock() + POLL_INTERVAL_S)

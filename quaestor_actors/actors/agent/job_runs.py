@@ -9,16 +9,22 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from quaestor_actors.actors.base import TreeActor
-from quaestor_actors.actors.event_ring import EventRing
+from quaestor_actors.actors.event_ring import EventRecorder
 from quaestor_actors.actors.messages.agent import AgentPlan
 from quaestor_actors.actors.messages.view import JobView, MemberView
 from quaestor_actors.adapters.machine.time_zone import load_time_zone
-from quaestor_actors.adapters.records.job_file import JobFile
+from quaestor_actors.adapters.records.job_file import JobHistoryFile
 from quaestor_actors.core.agent import group as groups
 from quaestor_actors.core.agent.state import AgentState, Event
 from quaestor_actors.core.hosts.grants import JobRecord
 from quaestor_actors.core.job import formatting, runs
-from quaestor_actors.core.job.record import JobHistory, JobRun, format_job_record, parse_job_record, restore_record
+from quaestor_actors.core.job.record import (
+    JobHistory,
+    JobRun,
+    format_job_record,
+    merge_restored_history,
+    parse_job_record,
+)
 from quaestor_actors.core.job.runs import JobDecisionInputs, JobRules, JobState
 from quaestor_actors.core.member.state import Effect
 from quaestor_actors.core.member_name import MemberName
@@ -26,16 +32,16 @@ from quaestor_actors.core.spec import JobSpec
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.util.bounded import UnresponsiveError
 
-RETRY_S = 2.0
+HISTORY_RETRY_INTERVAL_S = 2.0
 """The seconds to wait before a failed read or write of the job's history is retried."""
 
 
-class JobRuns:
+class JobRunManager:
     """Decides when one scheduled job runs on this host, and keeps the history of its runs."""
 
     _rules: JobRules
 
-    def __init__(self, owner: TreeActor, *, file: JobFile, ring: EventRing) -> None:
+    def __init__(self, owner: TreeActor, *, file: JobHistoryFile, ring: EventRecorder) -> None:
         """Create the manager without a job.
 
         Call `apply_plan` next.
@@ -48,17 +54,17 @@ class JobRuns:
 
         The job must not run in that time.
         """
-        self._token: int | None = None
+        self._fencing_token: int | None = None
         """The fencing token with which a floating job may run on this host."""
-        self._job_token: int | None = None
+        self._history_fencing_token: int | None = None
         """The fencing token under which the job's history was read from etcd."""
         self.next_check_at: float | None = None
         """The monotonic time at which `decide` must be called even without an event, or None for never."""
-        self._is_saved = True
-        self._read_error = ""
+        self._is_history_saved = True
+        self._history_read_error = ""
         """The reason why the job's history cannot be read yet, or empty if there is no such problem."""
         self._unreported_runs: list[JobRun] = []
-        self._early_requests: list[Event] = []
+        self._queued_operator_commands: list[Event] = []
         """The operator commands that arrived before the job's history was loaded."""
 
     def apply_plan(self, plan: AgentPlan, spec: JobSpec) -> None:
@@ -68,39 +74,39 @@ class JobRuns:
             member_id=str(MemberName.build(agent.agent_type, 1)),
             spec=spec,
             zone=load_time_zone(spec.time_zone),
-            member_rules=plan.rules,
+            member_rules=plan.member_rules,
             host=plan.host,
             is_floating=is_floating,
         )
-        self._token = agent.token(1)
-        if not is_floating and (self._job is None or self._job_token is not None):
-            self._load_record()
+        self._fencing_token = agent.token(1)
+        if not is_floating and (self._job is None or self._history_fencing_token is not None):
+            self._load_job_history()
 
-    def _load_record(self) -> None:
-        self._job, self._job_token, self._read_error = JobState(), None, ""
+    def _load_job_history(self) -> None:
+        self._job, self._history_fencing_token, self._history_read_error = JobState(), None, ""
         try:
-            self._job, self._is_saved = JobState(record=self._file.load()), not self._file.is_behind
+            self._job, self._is_history_saved = JobState(history=self._file.load()), not self._file.has_unsaved_history
         except UnresponsiveError as error:
             # The job may be paused, or have run already.
-            self._job, self._read_error = None, str(error)
+            self._job, self._history_read_error = None, str(error)
         except (OSError, ValueError) as error:
             self._owner.log.error("%s cannot be read, so the job begins anew: %s", self._file.path, error)  # noqa: TRY400 - no bug
 
-    def apply_stored_record(self, stored: JobRecord) -> None:
+    def apply_history_from_etcd(self, stored: JobRecord) -> None:
         """Apply the history of a floating job that was read from etcd.
 
         Under a new fencing token it replaces whatever this host knew.
         """
-        if stored.token != self._token:
+        if stored.token != self._fencing_token:
             return
         try:
             record = parse_job_record(stored.text) if stored.text else None
         except ValueError as error:
             self._owner.log.error("the record of %s in the store cannot be used: %s", self._rules.member_id, error)  # noqa: TRY400 - no bug
             record = None
-        if self._job is None or self._job_token != stored.token:
-            self._job, self._job_token = JobState(record=record or JobHistory()), stored.token
-        self._job = replace(self._job, stored_run=None if record is None else record.current_run)
+        if self._job is None or self._history_fencing_token != stored.token:
+            self._job, self._history_fencing_token = JobState(history=record or JobHistory()), stored.token
+        self._job = replace(self._job, run_stored_in_etcd=None if record is None else record.current_run)
 
     def restore_from_backup(self, text: str) -> None:
         """Restore the job's history from a backup.
@@ -110,27 +116,29 @@ class JobRuns:
         if self._job is None or self._rules.is_floating:
             self._owner.log.error("%s cannot take the record of a backup now", self._rules.member_id)
             return
-        record = replace(restore_record(parse_job_record(text), self._job.record), paused=self._job.record.paused)
-        self._job = replace(self._job, record=record)
-        self._save_record(record)
+        record = replace(
+            merge_restored_history(parse_job_record(text), self._job.history), paused=self._job.history.paused
+        )
+        self._job = replace(self._job, history=record)
+        self._save_job_history(record)
 
     @property
     def _current_job(self) -> JobState | None:
         """The job's state, or None if it is a floating job whose history is not known for the current token."""
         is_outdated = self._rules.is_floating and (
-            self._job_token is None or self._token not in {None, self._job_token}
+            self._history_fencing_token is None or self._fencing_token not in {None, self._history_fencing_token}
         )
         return None if is_outdated else self._job
 
     @property
-    def desired_record(self) -> JobRecord | None:
+    def history_for_etcd(self) -> JobRecord | None:
         """The history of a floating job that should be stored in etcd.
 
         It is None if the job does not float, or has not run on this host.
         """
-        if self._job is None or self._job_token is None:
+        if self._job is None or self._history_fencing_token is None:
             return None
-        return JobRecord(token=self._job_token, text=format_job_record(self._job.record))
+        return JobRecord(token=self._history_fencing_token, text=format_job_record(self._job.history))
 
     def decide(
         self, group: AgentState, events: Iterable[Event], now: float, draw: float
@@ -140,25 +148,30 @@ class JobRuns:
         This is the counterpart of `core.agent.group` for jobs.
         """
         if self._job is None and not self._rules.is_floating:
-            self._load_record()
+            self._load_job_history()
         job = self._current_job
         if job is None:
-            events, self.next_check_at = list(events), None if self._rules.is_floating else now + RETRY_S
-            self._early_requests += filter(runs.is_operator_command, events)
+            events, self.next_check_at = (
+                list(events),
+                None if self._rules.is_floating else now + HISTORY_RETRY_INTERVAL_S,
+            )
+            self._queued_operator_commands += filter(runs.is_operator_command, events)
             others = (event for event in events if not runs.is_operator_command(event))
-            return groups.decide_group(group, others, now, self._rules.member_rules, draw)
-        events, self._early_requests = [*self._early_requests, *events], []
-        moment = JobDecisionInputs(monotonic=now, wall=self._owner.env.wall_clock(), random_draw=draw)
+            return groups.apply_agent_events(group, others, now, self._rules.member_rules, draw)
+        events, self._queued_operator_commands = [*self._queued_operator_commands, *events], []
+        moment = JobDecisionInputs(monotonic=now, wall_time=self._owner.env.wall_clock(), random_draw=draw)
         step = runs.decide_job(job, group, events, moment, self._rules)
         self._job, self.next_check_at = step.job, step.next_check_at
         self._unreported_runs += step.updated_runs
-        if not self._rules.is_floating and (step.job.record != job.record or not self._is_saved):
-            self._save_record(step.job.record)
-        if not self._is_saved:
-            self.next_check_at = min(self.next_check_at or now + RETRY_S, now + RETRY_S)
-        return step.group, step.effects
+        if not self._rules.is_floating and (step.job.history != job.history or not self._is_history_saved):
+            self._save_job_history(step.job.history)
+        if not self._is_history_saved:
+            self.next_check_at = min(
+                self.next_check_at or now + HISTORY_RETRY_INTERVAL_S, now + HISTORY_RETRY_INTERVAL_S
+            )
+        return step.agent_state, step.effects
 
-    def _save_record(self, record: JobHistory) -> None:
+    def _save_job_history(self, record: JobHistory) -> None:
         """Write the job's history to its file, and log a failure instead of raising it.
 
         On a full disk the job still runs, because it may be the one that frees space.
@@ -166,13 +179,13 @@ class JobRuns:
         try:
             self._file.save(record)
         except OSError as error:
-            if self._is_saved:
+            if self._is_history_saved:
                 self._owner.log.error("cannot write %s: %s", self._file.path, error.strerror or error)  # noqa: TRY400 - a full disk is no bug
-            self._is_saved = False
+            self._is_history_saved = False
         else:
-            self._is_saved = True
+            self._is_history_saved = True
 
-    def write_events(self, group: AgentState) -> None:
+    def write_run_events(self, group: AgentState) -> None:
         """Write an event for each run of the job that has begun or ended.
 
         Call this after the start, which gives the pid.
@@ -187,7 +200,7 @@ class JobRuns:
     def view(self) -> JobView:
         """The job's schedule and recent runs, as status output and the API show them."""
         job = self._current_job or JobState()
-        record = job.record
+        record = job.history
         return JobView(
             schedule=self._rules.spec.schedule,
             time_zone=str(self._rules.zone),
@@ -195,10 +208,10 @@ class JobRuns:
             paused=bool(record.paused),
             is_due=record.due is not None,
             runs=record.runs,
-            verdict=record.verdict,
-            succeeded_at=record.succeeded_at,
+            verdict=record.last_conclusive_run,
+            succeeded_at=record.last_success_at,
             totals=tuple(sorted(record.totals.items())),
-            awaits_record=bool(self._read_error),
+            awaits_record=bool(self._history_read_error),
         )
 
     def with_job_status(self, member: MemberView) -> MemberView:
@@ -221,7 +234,7 @@ class JobRuns:
         if member.state != MemberState.STOPPED:
             return member
         if job is None:
-            where = " in etcd" if self._rules.is_floating else f": {self._read_error}"
+            where = " in etcd" if self._rules.is_floating else f": {self._history_read_error}"
             return replace(member, completed=True, reason=f"waits for its record{where}")
         next_run = "" if job.next_run_at is None else runs.format_schedule_time(job.next_run_at, self._rules.zone)
-        return replace(member, completed=not view.paused, reason=formatting.describe_idle_job(job.record, next_run))
+        return replace(member, completed=not view.paused, reason=formatting.describe_idle_job(job.history, next_run))

@@ -9,7 +9,7 @@ import signal
 from collections.abc import Sequence
 from typing import assert_never
 
-from quaestor_actors.actors.agent.deferred_starts import DeferredStarts, SpawnResults
+from quaestor_actors.actors.agent.deferred_starts import MemberStarter, SpawnResults
 from quaestor_actors.actors.agent.member_probes import MemberProbes
 from quaestor_actors.actors.agent.member_processes import MemberProcesses
 from quaestor_actors.actors.agent.registrations import AgentRegistrations
@@ -23,18 +23,18 @@ from quaestor_actors.core.member.state import (
     Effect,
     EndOrphans,
     KillProcess,
+    PromoteSuccessor,
     RegisterMember,
     SpawnProcess,
     StartProbe,
     StopProbe,
-    SwitchProcesses,
     TerminateProcess,
     WatchIdle,
     to_successor_id,
 )
 
 
-class MemberEffects:
+class MemberEffectDispatcher:
     """Passes each effect of an agent's state machine to the supervisor component that performs it.
 
     It has no state of its own.
@@ -44,7 +44,7 @@ class MemberEffects:
         self,
         owner: TreeActor,
         specs: AgentSpecifications,
-        starts: DeferredStarts,
+        starts: MemberStarter,
         processes: MemberProcesses,
         recorder: AgentStateRecorder,
         probes: MemberProbes,
@@ -58,7 +58,7 @@ class MemberEffects:
         self._probes = probes
         self._registrations = registrations
 
-    def perform_all(
+    def perform_effects(
         self, effects: Sequence[Effect], group: AgentState, spawn_results: SpawnResults
     ) -> list[MemberFactReported]:
         """Perform the effects of one decision, save the agent's state, and return the immediate outcomes.
@@ -74,23 +74,23 @@ class MemberEffects:
         """
         starts = [effect for effect in effects if isinstance(effect, SpawnProcess)]
         facts = [spawn_results.get(effect) or self._starts.start(effect, group) for effect in starts]
-        self._processes.follow_outputs()
+        self._processes.track_new_outputs()
         self._recorder.save(group)
         others = [effect for effect in effects if not isinstance(effect, SpawnProcess)]
-        return facts + [fact for effect in others if (fact := self._perform(effect, group)) is not None]
+        return facts + [fact for effect in others if (fact := self._perform_effect(effect, group)) is not None]
 
-    def _perform(self, effect: Effect, group: AgentState) -> MemberFactReported | None:  # noqa: C901 - a table
+    def _perform_effect(self, effect: Effect, group: AgentState) -> MemberFactReported | None:  # noqa: C901 - a table
         """Perform one effect, and return its immediate outcome, or None if it has none."""
         match effect:
             case SpawnProcess():
                 return self._starts.start(effect, group)
             case TerminateProcess():
-                self._signal(effect, self._specs.stop_signal)
+                self._signal_member(effect, self._specs.stop_signal)
             case KillProcess():
-                self._signal(effect, signal.SIGKILL)
+                self._signal_member(effect, signal.SIGKILL)
             case EndOrphans():
                 self._starts.end_orphans(effect)
-            case SwitchProcesses():
+            case PromoteSuccessor():
                 self._switch_to_successor(effect.member_id, group)
             case StartProbe():
                 return self._probes.start_probe(effect.member_id, group)
@@ -107,9 +107,9 @@ class MemberEffects:
                 assert_never(effect)
         return None
 
-    def _signal(self, effect: TerminateProcess | KillProcess, number: signal.Signals) -> None:
+    def _signal_member(self, effect: TerminateProcess | KillProcess, number: signal.Signals) -> None:
         # The registry is told first: clients must not find a member that ends.
-        self._owner.flush()
+        self._owner.flush_messages()
         self._processes.signal(effect.member_id, effect.process, number)
 
     def _switch_to_successor(self, name: str, group: AgentState) -> None:
@@ -125,5 +125,5 @@ class MemberEffects:
         if member is not None and member.state not in LIVE_STATES and member.incarnation == effect.incarnation:
             # A foreign process keeps running, and is no longer this member's. A live member's process may have just
             # been started.
-            self._processes.release(effect.member_id)
+            self._processes.unwatch_process(effect.member_id)
         self._probes.unwatch(effect.member_id, effect.incarnation)

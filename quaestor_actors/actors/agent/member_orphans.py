@@ -19,7 +19,7 @@ from quaestor_actors.core.member.state import EndOrphans, strip_successor_suffix
 from quaestor_actors.core.process_id import ProcessId
 
 WAKE_KEY = "orphans"
-SCAN_KEY = "orphan scan"
+SCAN_WAKE_KEY = "orphan scan"
 SCAN_INTERVAL_S = 0.1
 KILL_TIMEOUT_S = 3.0
 """The seconds between an orphan's stop signal and SIGKILL.
@@ -28,14 +28,14 @@ It must be shorter than a supervisor's margin beyond its members' deadlines.
 """
 
 
-class _ScanSchedule:
+class _OrphanScanSchedule:
     """The earliest time at which an agent of this carrier may scan for orphans again."""
 
     def __init__(self, _carrier: Carrier) -> None:
         self.next_at = 0.0
 
 
-class MemberOrphans:
+class OrphanCleaner:
     """Finds and ends the orphans of one agent, the processes that its members have left behind."""
 
     def __init__(self, owner: CarriedActor, *, tag: str, on_gone: Callable[[], None]) -> None:
@@ -49,7 +49,7 @@ class MemberOrphans:
         self._owner = owner
         self._processes = owner.env.processes
         self._agent_tag = tag
-        self._on_gone = on_gone
+        self._on_all_orphans_gone = on_gone
         self._pending_scans: dict[tuple[str, int | None], bool] = {}
         """The members and incarnations whose orphans the next scan must find.
 
@@ -58,7 +58,7 @@ class MemberOrphans:
         self._signalled_orphans: dict[int, WatchedProcess] = {}
 
     @property
-    def are_gone(self) -> bool:
+    def are_all_orphans_gone(self) -> bool:
         """Whether all orphans have ended, and no search is pending."""
         return not self._pending_scans and not self._signalled_orphans
 
@@ -74,15 +74,15 @@ class MemberOrphans:
     def signal_orphans(self, stop_signal: signal.Signals) -> None:
         """Find the orphans of all members that are queued for cleanup, and send them the stop signal.
 
-        If another agent has scanned just now, the supervisor gets `SCAN_KEY` instead, and calls this again.
+        If another agent has scanned just now, the supervisor gets `SCAN_WAKE_KEY` instead, and calls this again.
         """
         if not self._pending_scans:
             return
         directory = f"{Path(self._agent_tag).parent}/"
         start = f"{self._agent_tag.removeprefix(directory)} "
-        found = self._owner.compute_once_per_handler(("orphans", directory), lambda: self._scan_for_orphans(directory))
+        found = self._owner.compute_once_per_message(("orphans", directory), lambda: self._scan_for_orphans(directory))
         if found is None:
-            self._owner.wake_at(SCAN_KEY, self._owner.get_shared_part(_ScanSchedule).next_at)
+            self._owner.wake_at(SCAN_WAKE_KEY, self._owner.get_shared_part(_OrphanScanSchedule).next_at)
             return
         pending_scans, self._pending_scans = self._pending_scans, {}
         for process, tag in found.items():
@@ -92,9 +92,9 @@ class MemberOrphans:
             member_id, incarnation, _ = tag.removeprefix(start).rsplit(" ", 2)
             force = pending_scans.get((member_id, None), pending_scans.get((member_id, int(incarnation))))
             if force is not None:
-                self.end_process(member_id, process, signal.SIGKILL if force else stop_signal)
+                self.end_orphan(member_id, process, signal.SIGKILL if force else stop_signal)
 
-    def end_process(self, member_id: str, process: ProcessId, number: signal.Signals) -> None:
+    def end_orphan(self, member_id: str, process: ProcessId, number: signal.Signals) -> None:
         """Signal an orphan if it still runs, and watch for its end."""
         if (watched := self._processes.watch(process)) is None:
             return
@@ -107,7 +107,7 @@ class MemberOrphans:
 
     def _scan_for_orphans(self, directory: str) -> dict[ProcessId, str] | None:
         """Return the orphans of all agents, or None if it is too early for another scan."""
-        now, schedule = self._owner.env.clock(), self._owner.get_shared_part(_ScanSchedule)
+        now, schedule = self._owner.env.clock(), self._owner.get_shared_part(_OrphanScanSchedule)
         if now < schedule.next_at:
             return None
         schedule.next_at = now + SCAN_INTERVAL_S
@@ -131,4 +131,4 @@ class MemberOrphans:
         self._processes.forget(watched)
         if not self._signalled_orphans:
             self._owner.wake_at(WAKE_KEY, None)
-            self._on_gone()
+            self._on_all_orphans_gone()

@@ -11,12 +11,12 @@ from pathlib import Path
 
 from quaestor_actors.actors.agent.host_watch import SharedHostMonitor
 from quaestor_actors.actors.carrier import CarriedActor
-from quaestor_actors.actors.event_ring import EventRing
+from quaestor_actors.actors.event_ring import EventRecorder
 from quaestor_actors.adapters.machine import disk_errors
 from quaestor_actors.adapters.members.processes import ProcessExit
 from quaestor_actors.adapters.output import rotation
 from quaestor_actors.adapters.output.member_output import build_log_path, read_last_error, read_log_excerpt
-from quaestor_actors.adapters.output.output_file import LogFileProblem, OutputFile
+from quaestor_actors.adapters.output.output_file import LogFileProblem, MemberLogFile
 from quaestor_actors.adapters.output.rotation import LogRotationError
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.member.state import strip_successor_suffix, to_successor_id
@@ -30,21 +30,21 @@ POLL_INTERVAL_S = 1.0
 
 A file may exceed its size limit by the output of this time.
 """
-POLLS_PER_QUIET_CHECK = 4
+POLLS_PER_IDLE_LOG_CHECK = 4
 """The number of polls between two checks of an idle log file that the kernel cannot watch."""
-RETRY_S = 30.0
+ROTATION_RETRY_DELAY_S = 30.0
 """The seconds to wait before a failed log rotation is retried.
 
 Each attempt may fill the disk for a moment.
 """
 
-MAX_ERROR_AGE_S = 60.0
+MAX_ERROR_LINE_AGE_S = 60.0
 """The maximum age in seconds of an error line in the log that can explain a member's exit.
 
 A program that has written a fatal error is assumed to end within this time.
 """
 
-_EXTERNAL_END_REASONS = (
+_EXTERNAL_KILL_REASONS = (
     *(f"killed by {name}" for name in ("SIGKILL", "SIGTERM", "SIGINT", "SIGHUP", "SIGQUIT")),
     *(f"exited with code {128 + number}" for number in (signal.SIGKILL, signal.SIGTERM, signal.SIGINT)),
     "killed for memory",
@@ -55,14 +55,14 @@ A shell reports its program's signal as an exit code.
 """
 
 
-class LastOutput:
+class EndedProcessOutput:
     """The part of a member's log file that one process wrote before it ended.
 
     The next process may already write to the same file.
     """
 
     def __init__(
-        self, directory: Path, path: Path, since: int, file: OutputFile, *, is_adopted: bool, is_shared: bool
+        self, directory: Path, path: Path, since: int, file: MemberLogFile, *, is_adopted: bool, is_shared: bool
     ) -> None:
         """Record how much the process has written.
 
@@ -77,7 +77,7 @@ class LastOutput:
         self._is_shared = is_shared
         self._directory = directory
         self._file = file
-        self._is_held = (held := file.buffered_output_path) is not None
+        self._is_output_buffered = (held := file.buffered_output_path) is not None
         self._path, self._start_offset = (path, since) if held is None else (held, 0)
         try:
             status = paths.stat(self._path)
@@ -92,40 +92,40 @@ class LastOutput:
 
     def read_last_line(self, mask: Callable[[str], str]) -> str:
         """Return the last line that the process wrote, with its secrets removed by `mask`."""
-        if self._is_silent and not self._is_adopted:
+        if self._has_no_new_output and not self._is_adopted:
             return ""
         # If it wrote nothing since it was adopted, the last line before is also from this process.
-        since = 0 if self._is_silent else self._start_offset
+        since = 0 if self._has_no_new_output else self._start_offset
         return read_log_excerpt(self._path, since=since, until=self._end_offset, count=1, mask=mask)
 
     def find_error_line(self, ending: ProcessExit, mask: Callable[[str], str], *, now: float) -> str:
         """Return the log line that names the error with which the process exited, or empty if there is none."""
-        is_old = self._written_at < now - MAX_ERROR_AGE_S
-        if ending.reason.startswith(_EXTERNAL_END_REASONS) or self._is_silent or is_old:
+        is_old = self._written_at < now - MAX_ERROR_LINE_AGE_S
+        if ending.reason.startswith(_EXTERNAL_KILL_REASONS) or self._has_no_new_output or is_old:
             return ""
         return read_last_error(
             self._path, since=self._start_offset, until=self._end_offset, is_shared=self._is_shared, mask=mask
         )
 
-    def explain_ending(self, ending: ProcessExit) -> str:
+    def explain_exit(self, ending: ProcessExit) -> str:
         """Return why the process ended, including a write error of the log's disk that may have caused it.
 
         The disk's error is added only if the process ended by itself.
         """
-        if ending.reason.startswith(_EXTERNAL_END_REASONS):
+        if ending.reason.startswith(_EXTERNAL_KILL_REASONS):
             return ending.reason
         disk_error = disk_errors.find_write_error(self._directory)
         return f"{disk_error}; {ending.reason}" if disk_error else ending.reason
 
     @property
-    def _is_silent(self) -> bool:
-        return not self._is_held and self._end_offset == self._start_offset
+    def _has_no_new_output(self) -> bool:
+        return not self._is_output_buffered and self._end_offset == self._start_offset
 
 
-class MemberOutputs:
+class MemberLogFiles:
     """The log files of one agent's members, by member id."""
 
-    def __init__(self, owner: CarriedActor, directory: Path, *, ring: EventRing) -> None:
+    def __init__(self, owner: CarriedActor, directory: Path, *, ring: EventRecorder) -> None:
         """Create the object without any members.
 
         Args:
@@ -138,17 +138,17 @@ class MemberOutputs:
         self._ring = ring
         self._host_monitor = owner.get_shared_part(SharedHostMonitor)
         self._host_monitor.follow_directory(owner, directory, self._resume_polling_all)
-        self._files: dict[str, OutputFile] = {}
-        self._polled_files: dict[str, OutputFile] = {}
+        self._files: dict[str, MemberLogFile] = {}
+        self._polled_files: dict[str, MemberLogFile] = {}
         """The log files that are polled, by member id.
 
         The kernel reports the next change of the others.
         """
-        self._limits: OutputSpec | None = None
+        self._rotation_limits: OutputSpec | None = None
         self._start_offsets: dict[str, int] = {}
         """The size of each member's log file when this supervisor started or adopted the member."""
         self._adopted_members: set[str] = set()
-        self._retry_at: dict[str, float] = {}
+        self._rotation_retry_times: dict[str, float] = {}
         self._poll_count = 0
 
     def prepare_log(self, member_id: str) -> Path:
@@ -168,7 +168,7 @@ class MemberOutputs:
         except OSError:
             return None
 
-    def follow_output(self, member_id: str, process: ProcessId, found: os.stat_result | None = None) -> None:
+    def track_output(self, member_id: str, process: ProcessId, found: os.stat_result | None = None) -> None:
         """Start tracking the log file of a member's process, to rotate and repair it.
 
         Args:
@@ -176,9 +176,9 @@ class MemberOutputs:
             process: its process.
             found: the status of the file when the process was started; None: the current status.
         """
-        self.release_output(member_id)
+        self.untrack_output(member_id)
         path = self._get_log_path(member_id)
-        file = self._files[member_id] = OutputFile(path, process, found)
+        file = self._files[member_id] = MemberLogFile(path, process, found)
         if member_id == strip_successor_suffix(member_id):
             self._resume_polling(member_id, file)
         if member_id not in self._start_offsets:
@@ -199,19 +199,19 @@ class MemberOutputs:
         self._start_offsets.update({name: second, to_successor_id(name): own})
         for member_id, process in ((name, new), (to_successor_id(name), previous)):
             if process is None:
-                self.release_output(member_id)
+                self.untrack_output(member_id)
             elif member_id in self._files:
                 self._files[member_id].switch_process(process)
             else:
-                self.follow_output(member_id, process)
+                self.track_output(member_id, process)
 
-    def release_output(self, member_id: str) -> None:
+    def untrack_output(self, member_id: str) -> None:
         """Stop tracking a member's log file."""
         if (file := self._files.pop(member_id, None)) is not None:
             file.close()
             self._polled_files.pop(member_id, None)
 
-    def take_last_output(self, member_id: str) -> LastOutput:
+    def take_last_output(self, member_id: str) -> EndedProcessOutput:
         """Stop tracking the log of a member that has ended, and return the output of its process.
 
         The caller closes the result.
@@ -220,8 +220,8 @@ class MemberOutputs:
         self._polled_files.pop(member_id, None)
         name = strip_successor_suffix(member_id)
         if name == member_id:
-            self._check_file(member_id, file)
-        return LastOutput(
+            self._check_log_file(member_id, file)
+        return EndedProcessOutput(
             self._directory,
             self._get_log_path(member_id),
             self._start_offsets[member_id],
@@ -234,32 +234,32 @@ class MemberOutputs:
         """Repair the log files that were renamed or removed, and rotate those that are too large."""
         now = self._owner.env.clock()
         self._poll_count += 1
-        if limits != self._limits:
-            self._limits, self._polled_files = limits, dict(self._files)
+        if limits != self._rotation_limits:
+            self._rotation_limits, self._polled_files = limits, dict(self._files)
         for number, (member_id, file) in enumerate(list(self._polled_files.items()), self._poll_count):
-            if file.is_quiet and number % POLLS_PER_QUIET_CHECK:
+            if file.has_no_recent_output and number % POLLS_PER_IDLE_LOG_CHECK:
                 continue
-            is_ok = self._check_file(member_id, file)
-            if is_ok and self._retry_at.get(member_id, now) <= now:
-                self._rotate(member_id, file, limits)
-            if member_id not in self._retry_at and self._try_watch_quiet_file(member_id, file):
+            is_ok = self._check_log_file(member_id, file)
+            if is_ok and self._rotation_retry_times.get(member_id, now) <= now:
+                self._rotate_log(member_id, file, limits)
+            if member_id not in self._rotation_retry_times and self._try_watch_idle_file(member_id, file):
                 del self._polled_files[member_id]
         if self._polled_files:
             self._schedule_poll()
 
-    def _try_watch_quiet_file(self, member_id: str, file: OutputFile) -> bool:
+    def _try_watch_idle_file(self, member_id: str, file: MemberLogFile) -> bool:
         """Ask the kernel to report the next change of an idle log file, and return whether it will.
 
         Otherwise the file must still be polled.
         """
-        if (state := file.idle_state) is None:
+        if (state := file.idle_inode_and_size) is None:
             return False
         path = build_log_path(self._directory, member_id)
-        return self._host_monitor.notify_on_change(
+        return self._host_monitor.notify_on_file_change(
             self._owner, path, state, partial(self._resume_polling, member_id, file)
         )
 
-    def _resume_polling(self, member_id: str, file: OutputFile) -> None:
+    def _resume_polling(self, member_id: str, file: MemberLogFile) -> None:
         """Resume polling a log file, if it is still the member's current one."""
         if self._files.get(member_id) is file:
             self._polled_files[member_id] = file
@@ -277,7 +277,7 @@ class MemberOutputs:
         second = floor(self._owner.env.clock() / POLL_INTERVAL_S) + 1
         self._owner.wake_at(WAKE_KEY, second * POLL_INTERVAL_S)
 
-    def _check_file(self, member_id: str, file: OutputFile) -> bool:
+    def _check_log_file(self, member_id: str, file: MemberLogFile) -> bool:
         try:
             problem = file.check_file()
         except LogRotationError as error:
@@ -292,19 +292,19 @@ class MemberOutputs:
         for member_id in {name, to_successor_id(name)} & self._start_offsets.keys():
             self._start_offsets[member_id] = 0
 
-    def _rotate(self, member_id: str, file: OutputFile, limits: OutputSpec) -> None:
+    def _rotate_log(self, member_id: str, file: MemberLogFile, limits: OutputSpec) -> None:
         try:
             if file.rotate(max_bytes=limits.max_bytes, files=limits.files):
                 self._reset_start_offsets(member_id)
         except LogRotationError as error:
             self._postpone_rotation(member_id, error)
         else:
-            self._retry_at.pop(member_id, None)
+            self._rotation_retry_times.pop(member_id, None)
 
     def _postpone_rotation(self, member_id: str, error: LogRotationError) -> None:
-        if member_id not in self._retry_at:
+        if member_id not in self._rotation_retry_times:
             self._owner.log.warning("%s", error)
-        self._retry_at[member_id] = self._owner.env.clock() + RETRY_S
+        self._rotation_retry_times[member_id] = self._owner.env.clock() + ROTATION_RETRY_DELAY_S
 
     def _record_log_event(self, member_id: str, problem: LogFileProblem) -> None:
         event = Event(

@@ -14,10 +14,10 @@ from quaestor_actors.actors.messages.prober import (
 )
 from quaestor_actors.core.agent.state import AgentState, MemberFactReported
 from quaestor_actors.core.member.state import (
-    CHECKED_STATES,
-    BecameIdle,
+    HEALTH_CHECKED_STATES,
     Health,
     HealthReported,
+    ProcessBecameIdle,
     SupervisedMember,
     strip_successor_suffix,
 )
@@ -38,7 +38,7 @@ class MemberProbes:
         self._prober: ProberAvailable | None = None
         self._port_sharing_members: set[str] = set()
         """The members that are checked by process, because their old and new processes share a port."""
-        self._uses_previous_check = False
+        self._uses_previous_health_check = False
         """Whether members still had the previous configuration's health check at the last refresh."""
 
     def attach_prober(self, prober: ProberAvailable, group: AgentState) -> None:
@@ -53,7 +53,7 @@ class MemberProbes:
         """
         return self._prober is not None and update.prober_incarnation == self._prober.incarnation
 
-    def extract_facts(self, update: HealthUpdate) -> list[MemberFactReported]:
+    def extract_member_facts(self, update: HealthUpdate) -> list[MemberFactReported]:
         """Convert a health update from the prober to facts about members, with secrets masked."""
         mask = self._specs.mask_secrets
         health = [
@@ -76,15 +76,15 @@ class MemberProbes:
             if member.state is MemberState.DRAINING or member.idle_watched:
                 self.watch_idleness(member, group)
 
-    def refresh_outdated(self, group: AgentState) -> None:
+    def refresh_outdated_watches(self, group: AgentState) -> None:
         """Renew the health watches of members whose port is no longer shared, or whose check has changed."""
         for name in self._port_sharing_members - group.successors.keys():
             self._port_sharing_members.discard(name)
             if (member := group.members.get(name)) is not None:
                 self._watch_health(member, group)
-        if self._uses_previous_check and not group.trial.keeps_previous_check:
+        if self._uses_previous_health_check and not group.trial.keeps_old_health_check:
             self.sync_watches(group)
-        self._uses_previous_check = group.trial.keeps_previous_check
+        self._uses_previous_health_check = group.trial.keeps_old_health_check
 
     def start_probe(self, member_id: str, group: AgentState) -> MemberFactReported | None:
         """Ask the prober to check a member's health.
@@ -114,14 +114,14 @@ class MemberProbes:
         if group.shares_port(member):
             # New connections still reach it until it closes the port, which only the signal makes it do.
             return _build_idle_fact(member.member_id, member.incarnation, "its successor has the same port")
-        self._send(
+        self._send_to_prober(
             WatchIdleness(member_id=member.member_id, incarnation=member.incarnation, port=member.port, plan=plan)
         )
         return None
 
     def unwatch(self, member_id: str, incarnation: int) -> None:
         """Tell the prober to stop watching one process of a member."""
-        self._send(UnwatchMember(member_id=member_id, incarnation=incarnation))
+        self._send_to_prober(UnwatchMember(member_id=member_id, incarnation=incarnation))
 
     def unwatch_all(self) -> None:
         """Tell the prober to stop watching all members of the agent."""
@@ -129,15 +129,19 @@ class MemberProbes:
 
     def _replace_watches(self, members: tuple[WatchMember, ...]) -> None:
         agent = self._specs.plan.spec.agent_type
-        self._send(WatchAgent(agent=agent, supervisor=self._owner.identity.name, members=members))
+        self._send_to_prober(WatchAgent(agent=agent, supervisor=self._owner.identity.name, members=members))
 
     def _watch_health(self, member: SupervisedMember, group: AgentState) -> None:
         if self._prober is not None and (request := self._build_watch_request(member, group)) is not None:
-            self._send(request)
+            self._send_to_prober(request)
 
     def _build_watch_request(self, member: SupervisedMember, group: AgentState) -> WatchMember | None:
         """Build the request for the prober to watch a member, or return None if it needs no health check now."""
-        if not self._specs.plan.rules.has_health_check or member.state not in CHECKED_STATES or member.port is None:
+        if (
+            not self._specs.plan.member_rules.has_health_check
+            or member.state not in HEALTH_CHECKED_STATES
+            or member.port is None
+        ):
             return None
         if (plan := self._specs.select_probe_plan(member, group)).probe.kind is ProbeKind.NONE:
             # The first health check of the agent is on trial.
@@ -153,10 +157,10 @@ class MemberProbes:
             process=member.process if shares_port else None,
         )
 
-    def _send(self, request: WatchAgent | WatchMember | WatchIdleness | UnwatchMember) -> None:
+    def _send_to_prober(self, request: WatchAgent | WatchMember | WatchIdleness | UnwatchMember) -> None:
         if self._prober is not None:
             self._owner.send(self._prober.prober, request)
 
 
 def _build_idle_fact(member_id: str, incarnation: int, detail: str) -> MemberFactReported:
-    return MemberFactReported(member_id=member_id, fact=BecameIdle(incarnation=incarnation, detail=detail))
+    return MemberFactReported(member_id=member_id, fact=ProcessBecameIdle(incarnation=incarnation, detail=detail))

@@ -11,14 +11,14 @@ from functools import partial
 from pathlib import Path
 
 from quaestor_actors.actors.agent.host_watch import SharedHostMonitor
-from quaestor_actors.actors.agent.member_outputs import LastOutput, MemberOutputs
+from quaestor_actors.actors.agent.member_outputs import EndedProcessOutput, MemberLogFiles
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.carrier import CarriedActor
-from quaestor_actors.actors.event_ring import EventRing
+from quaestor_actors.actors.event_ring import EventRecorder
 from quaestor_actors.adapters.members.launching import look_up_account
 from quaestor_actors.adapters.members.processes import ProcessExit, WatchedProcess
-from quaestor_actors.adapters.records.term_file import TermFile
-from quaestor_actors.core.agent.adoption import FoundProcess
+from quaestor_actors.adapters.records.term_file import LeaseTermFile
+from quaestor_actors.core.agent.adoption import TaggedMemberProcess
 from quaestor_actors.core.agent.launch import LaunchSpec, build_launch_spec, has_uniform_launch_spec
 from quaestor_actors.core.agent.state import AgentState, MemberFactReported
 from quaestor_actors.core.member.limits import CgroupLimits
@@ -27,7 +27,7 @@ from quaestor_actors.core.member.state import (
     Fact,
     ForeignProcessFound,
     MemoryMeasured,
-    PortHeld,
+    PortHeldByMember,
     ProcessExited,
     ProcessSpawned,
     SpawnFailed,
@@ -51,7 +51,7 @@ class MemberExit:
     member_id: str
     fact: ProcessExited
     """The exit code and the other facts about the exit that are needed to decide what happens next."""
-    explain: Callable[[], ProcessExited]
+    build_detailed_fact: Callable[[], ProcessExited]
     """The function that returns the exit fact with readable details, such as the last log line.
 
     Call it only once.
@@ -70,7 +70,7 @@ class MemberProcesses:
         *,
         environment: Mapping[str, str],
         log_directory: Path,
-        ring: EventRing,
+        ring: EventRecorder,
         tag: str,
     ) -> None:
         """Create the object without any processes.
@@ -90,19 +90,19 @@ class MemberProcesses:
         self._owner = owner
         self._env = owner.env
         self._environment = environment
-        self._outputs = MemberOutputs(owner, log_directory, ring=ring)
-        self._memory_kills = owner.get_shared_part(SharedHostMonitor).memory_kills
+        self._outputs = MemberLogFiles(owner, log_directory, ring=ring)
+        self._oom_kill_detector = owner.get_shared_part(SharedHostMonitor).oom_kill_detector
         self._control_groups = owner.get_shared_part(SharedHostMonitor).get_control_groups(Path(tag).parent)
         self._agent_tag = tag
-        self._term_file = TermFile(Path(tag).parent)
-        self._exits: list[MemberExit] = []
+        self._term_file = LeaseTermFile(Path(tag).parent)
+        self._pending_exits: list[MemberExit] = []
         """The process exits that `take_exits` has not returned yet."""
         self._processes: dict[str, WatchedProcess] = {}
-        self._new_outputs: dict[str, tuple[ProcessId, os.stat_result | None]] = {}
+        self._untracked_outputs: dict[str, tuple[ProcessId, os.stat_result | None]] = {}
         """The new processes whose logs are not tracked yet, with each log's `stat` result, by member id."""
         self._killed_members: set[str] = set()
         """The members to which this supervisor has sent SIGKILL."""
-        self._last_tags: dict[str, str] = {}
+        self._last_environment_tags: dict[str, str] = {}
         """The environment tag of each member's last process."""
 
     @property
@@ -135,7 +135,7 @@ class MemberProcesses:
             to_successor_id(name) if name == effect.member_id else name, launch, spec, port
         ):
             return self._handle_taken_port(effect, port, others)
-        environment_tag = self._last_tags[name] = f"{self._agent_tag} {name} {effect.incarnation} {port}"
+        environment_tag = self._last_environment_tags[name] = f"{self._agent_tag} {name} {effect.incarnation} {port}"
         group = self._create_control_group(name, launch, environment_tag) if spec.has_limits else None
         try:
             watched = self._env.processes.spawn(
@@ -148,7 +148,7 @@ class MemberProcesses:
         except SpawnError as error:
             return SpawnFailed(incarnation=effect.incarnation, reason=str(error))
         self._watch_process(effect.member_id, effect.incarnation, watched)
-        self._control_groups.track_group(watched.process.pid, group)
+        self._control_groups.track_cgroup(watched.process.pid, group)
         return ProcessSpawned(incarnation=effect.incarnation, process=watched.process, port=port)
 
     def _create_control_group(self, member: str, launch: LaunchSpec, environment_tag: str) -> Path | None:
@@ -157,7 +157,7 @@ class MemberProcesses:
         The member then runs without its limits.
         """
         try:
-            return self._control_groups.create_group(
+            return self._control_groups.create_cgroup(
                 CgroupLimits.from_spec_values(launch.memory_limit_bytes, launch.cpu_limit),
                 member=member,
                 environment_tag=environment_tag,
@@ -223,9 +223,9 @@ class MemberProcesses:
 
     def _handle_taken_port(self, effect: SpawnProcess, port: int, others: Iterable[SupervisedMember]) -> Fact:
         on_port = (each for each in others if each.port == port and each.member_id != effect.member_id)
-        known = (strip_successor_suffix(each.member_id) for each in on_port if each.process or each.foreign)
+        known = (strip_successor_suffix(each.member_id) for each in on_port if each.process or each.has_foreign_process)
         if (member := next(known, None) or self._find_member_on_port(port, excluded=effect.member_id)) is not None:
-            return PortHeld(incarnation=effect.incarnation, port=port, holder=member)
+            return PortHeldByMember(incarnation=effect.incarnation, port=port, holding_member=member)
         holder, is_successor = (
             self._env.ports.holder_of(port),
             strip_successor_suffix(effect.member_id) != effect.member_id,
@@ -237,7 +237,7 @@ class MemberProcesses:
         if found is not None and self._env.processes.is_tagged(found.process, f"{self._agent_tag} {effect.member_id} "):
             # It is this member, left by a cluster whose state file is lost.
             self._watch_process(effect.member_id, effect.incarnation, found)
-            self._control_groups.track_group(found.process.pid, self._control_groups.find_group(found.process.pid))
+            self._control_groups.track_cgroup(found.process.pid, self._control_groups.find_cgroup(found.process.pid))
             return ProcessSpawned(incarnation=effect.incarnation, process=found.process, port=port)
         if found is not None:
             self._watch_process(effect.member_id, effect.incarnation, found, is_foreign=True)
@@ -245,7 +245,7 @@ class MemberProcesses:
             incarnation=effect.incarnation,
             process=None if found is None else found.process,
             port=port,
-            holder=holder.description,
+            process_description=holder.description,
         )
 
     def _find_member_on_port(self, port: int, *, excluded: str) -> str | None:
@@ -259,20 +259,22 @@ class MemberProcesses:
     def adopt(self, member: SupervisedMember) -> bool:
         """Adopt the process that is recorded for a member, and return whether it is still running."""
         if member.port is not None and member.member_id == strip_successor_suffix(member.member_id):
-            self._last_tags[member.member_id] = (
+            self._last_environment_tags[member.member_id] = (
                 f"{self._agent_tag} {member.member_id} {member.incarnation} {member.port}"
             )
         watched = self._env.processes.watch(member.process) if member.process else None
         if watched is not None:
-            self._watch_process(member.member_id, member.incarnation, watched, is_foreign=member.foreign)
-            self._control_groups.track_group(watched.process.pid, self._control_groups.find_group(watched.process.pid))
+            self._watch_process(member.member_id, member.incarnation, watched, is_foreign=member.has_foreign_process)
+            self._control_groups.track_cgroup(
+                watched.process.pid, self._control_groups.find_cgroup(watched.process.pid)
+            )
         return watched is not None
 
-    def find_tagged_processes(self) -> list[FoundProcess]:
+    def find_tagged_processes(self) -> list[TaggedMemberProcess]:
         """Return every live process with an environment tag of this agent."""
         found = []
         directory = f"{Path(self._agent_tag).parent}/"
-        tagged = self._owner.compute_once_per_handler(directory, lambda: self._env.processes.find_tagged(directory))
+        tagged = self._owner.compute_once_per_message(directory, lambda: self._env.processes.find_tagged(directory))
         start = f"{self._agent_tag.removeprefix(directory)} "
         for process, tag in tagged.items():
             if not tag.startswith(start):
@@ -282,17 +284,19 @@ class MemberProcesses:
             if numbers:
                 member_id, incarnation, port = numbers.groups()
                 found.append(
-                    FoundProcess(member_id=member_id, incarnation=int(incarnation), port=int(port), process=process)
+                    TaggedMemberProcess(
+                        member_id=member_id, incarnation=int(incarnation), port=int(port), process=process
+                    )
                 )
         return found
 
     def find_orphans(self, member_id: str) -> list[ProcessId]:
         """Return the orphans that the ended processes of a member have left running."""
         # The whole tag also finds processes that have overwritten their environment, as databases do.
-        prefixes = filter(None, (f"{self._agent_tag} {member_id} ", self._last_tags.get(member_id)))
+        prefixes = filter(None, (f"{self._agent_tag} {member_id} ", self._last_environment_tags.get(member_id)))
         return list(dict.fromkeys(each for prefix in prefixes for each in self._env.processes.find_remains(prefix)))
 
-    def end_duplicate(self, duplicate: FoundProcess) -> None:
+    def kill_duplicate_process(self, duplicate: TaggedMemberProcess) -> None:
         """Kill a surplus process that runs for a member which already has one."""
         watched = self._env.processes.watch(duplicate.process)
         if watched is not None:
@@ -305,24 +309,24 @@ class MemberProcesses:
     def _watch_process(
         self, member_id: str, incarnation: int, watched: WatchedProcess, *, is_foreign: bool = False
     ) -> None:
-        self.release(member_id)
+        self.unwatch_process(member_id)
         self._processes[member_id] = watched
-        self._new_outputs[member_id] = watched.process, self._outputs.stat_log(member_id)
+        self._untracked_outputs[member_id] = watched.process, self._outputs.stat_log(member_id)
         handler = self._on_foreign_process_exited if is_foreign else self._on_process_exited
         self._owner.watch(watched.pidfd, lambda: handler(member_id, incarnation))
 
-    def follow_outputs(self) -> None:
+    def track_new_outputs(self) -> None:
         """Start tracking the log files of newly started processes.
 
         That takes as long as a start, so call it after the starts.
         """
-        new, self._new_outputs = self._new_outputs, {}
+        new, self._untracked_outputs = self._untracked_outputs, {}
         for member_id, (process, found) in new.items():
-            self._outputs.follow_output(member_id, process, found)
+            self._outputs.track_output(member_id, process, found)
 
     def take_exits(self) -> list[MemberExit]:
         """Return and clear the process exits that were collected since the last call."""
-        exits, self._exits = self._exits, []
+        exits, self._pending_exits = self._pending_exits, []
         return exits
 
     def _on_process_exited(self, member_id: str, incarnation: int) -> None:
@@ -341,19 +345,19 @@ class MemberProcesses:
         output = self._outputs.take_last_output(member_id)
 
         def explain() -> ProcessExited:
-            by_limit = self._control_groups.release_and_explain_exit(watched.process.pid)
+            by_limit = self._control_groups.remove_cgroup_and_explain_oom(watched.process.pid)
             if by_limit is not None and not ending.is_normal:
                 # The common counter has this kill, too, and must not explain the end of another member with it.
-                self._memory_kills.refresh_kill_count()
+                self._oom_kill_detector.refresh_kill_count()
                 return self._add_exit_details(fact, replace(ending, reason=by_limit), output)
-            known = ending if was_killed else self._memory_kills.explain_exit(ending, watched.process.pid)
+            known = ending if was_killed else self._oom_kill_detector.explain_exit(ending, watched.process.pid)
             return self._add_exit_details(fact, known, output)
 
-        self._exits.append(MemberExit(member_id=member_id, fact=fact, explain=explain))
+        self._pending_exits.append(MemberExit(member_id=member_id, fact=fact, build_detailed_fact=explain))
 
-    def _add_exit_details(self, fact: ProcessExited, ending: ProcessExit, output: LastOutput) -> ProcessExited:
+    def _add_exit_details(self, fact: ProcessExited, ending: ProcessExit, output: EndedProcessOutput) -> ProcessExited:
         try:
-            reason = output.explain_ending(ending)
+            reason = output.explain_exit(ending)
             if fact.is_normal and self._spec.job is None:
                 return replace(fact, reason=reason)
             mask = self._specs.mask_secrets
@@ -374,9 +378,9 @@ class MemberProcesses:
 
     def _on_foreign_process_exited(self, member_id: str, incarnation: int) -> None:
         # The cluster did not start this process, so the rest of its group keeps running.
-        self.release(member_id)
+        self.unwatch_process(member_id)
         fact = ProcessExited(incarnation=incarnation, reason="the adopted process ended")
-        self._exits.append(MemberExit(member_id=member_id, fact=fact, explain=lambda: fact))
+        self._pending_exits.append(MemberExit(member_id=member_id, fact=fact, build_detailed_fact=lambda: fact))
 
     def switch_to_successor(self, name: str, incarnations: tuple[int, int]) -> None:
         """Swap the ids of a member's process and its successor, so that the successor becomes the member.
@@ -397,20 +401,20 @@ class MemberProcesses:
         both = (None if watched is None else watched.process for watched in (new, previous))
         self._outputs.switch_to_successor(name, *both)
 
-    def release(self, member_id: str) -> None:
+    def unwatch_process(self, member_id: str) -> None:
         """Stop watching a member's process without ending it."""
         self._killed_members.discard(member_id)
-        self._new_outputs.pop(member_id, None)
+        self._untracked_outputs.pop(member_id, None)
         if watched := self._processes.pop(member_id, None):
             self._owner.unwatch(watched.pidfd)
-            self._outputs.release_output(member_id)
-            self._control_groups.untrack_group(watched.process.pid)
+            self._outputs.untrack_output(member_id)
+            self._control_groups.untrack_cgroup(watched.process.pid)
             self._env.processes.forget(watched)
 
     def release_all(self) -> None:
         """Stop watching the processes of all members without ending them."""
         for member_id in list(self._processes):
-            self.release(member_id)
+            self.unwatch_process(member_id)
 
     def signal(self, member_id: str, process: ProcessId, number: signal.Signals) -> None:
         """Send a signal to the process group of a member, if that process still lives."""

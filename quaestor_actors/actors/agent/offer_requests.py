@@ -9,18 +9,22 @@ from itertools import islice
 
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.base import TreeActor
-from quaestor_actors.actors.messages.offers import OffersReply, OffersWanted
+from quaestor_actors.actors.messages.offers import AgentOffersRequest, OffersReply
 from quaestor_actors.core.agent import failing_calls
-from quaestor_actors.core.agent.failing_calls import CALL_POLL_INTERVAL_S, CallCountSnapshot, WatchedLocation
-from quaestor_actors.core.agent.offers import OfferAnswer
-from quaestor_actors.core.agent.state import AgentState, CallsCounted, OffersAnswered
+from quaestor_actors.core.agent.failing_calls import CALL_COUNT_POLL_INTERVAL_S, CallCountSnapshot, MonitoredLocation
+from quaestor_actors.core.agent.offers import BalancerOfferAnswer
+from quaestor_actors.core.agent.state import AgentState, CallCountsReceived, OfferAnswersReceived
 from quaestor_actors.core.member.state import SupervisedMember, strip_successor_suffix
-from quaestor_actors.core.offer_question import DEPARTED_MEMBERS_ADDRESS, MAX_REPLACED_ADDRESSES, OfferQuestion
+from quaestor_actors.core.offer_question import (
+    DEPARTED_MEMBERS_PSEUDO_ADDRESS,
+    MAX_REPLACED_ADDRESSES_PER_QUERY,
+    SuccessorOfferQuery,
+)
 from quaestor_actors.core.states import MemberState
 
 WAKE_KEY = "offers"
 
-DELAY_LIMITS_S = (0.02, 1.0)
+RETRY_DELAY_RANGE_S = (0.02, 1.0)
 """The shortest and longest delay before asking again about a process that is not offered yet.
 
 The delay is a fifth of the time for which a balancer has withheld the process.
@@ -39,7 +43,7 @@ Each of them costs every balancer time.
 """
 
 
-class OfferRequests:
+class OfferStatusPoller:
     """Asks the root repeatedly whether the balancers offer one agent's new processes to clients.
 
     At most one request is pending.
@@ -54,16 +58,16 @@ class OfferRequests:
         self._specs = specs
         self._is_enabled = False
         self._request_number = 0
-        self._question_counts: dict[tuple[str, int], int] = {}
+        self._query_counts_by_process: dict[tuple[str, int], int] = {}
         """The number of queries about each process in the last request, by member id and incarnation."""
-        self._watched_locations: tuple[WatchedLocation, ...] | None = None
+        self._watched_locations: tuple[MonitoredLocation, ...] | None = None
         """The locations whose call counts the last request asked for, or None if it asked for none.
 
         Call counts are needed only while a change compares calls.
         """
         self._change_number = 0
         self._is_request_pending = False
-        self._due_at = 0.0
+        self._next_request_at = 0.0
 
     def enable(self, group: AgentState) -> None:
         """Start sending requests to the root.
@@ -80,79 +84,87 @@ class OfferRequests:
         """
         if not self._is_enabled:
             return
-        is_offered = self._specs.plan.rules.offer_limit_s is not None
-        watched = self._list_watched(group) if is_offered and group.trial.compares_calls else None
-        if not group.offers.processes_to_query and watched is None:
-            if self._question_counts or self._watched_locations is not None:
-                self._question_counts, self._watched_locations, self._is_request_pending = {}, None, False
+        is_offered = self._specs.plan.member_rules.balancer_offer_timeout_s is not None
+        watched = self._list_watched_locations(group) if is_offered and group.trial.compares_error_rates else None
+        if not group.pending_offers.processes_to_query and watched is None:
+            if self._query_counts_by_process or self._watched_locations is not None:
+                self._query_counts_by_process, self._watched_locations, self._is_request_pending = {}, None, False
                 self._owner.wake_at(WAKE_KEY, None)
             return
         processes = [
             each
-            for name in group.offers.processes_to_query[:MAX_PROCESSES_PER_REQUEST]
+            for name in group.pending_offers.processes_to_query[:MAX_PROCESSES_PER_REQUEST]
             if (each := group.find_process(name)) is not None
         ]
-        has_new = any((each.member_id, each.incarnation) not in self._question_counts for each in processes)
+        has_new = any((each.member_id, each.incarnation) not in self._query_counts_by_process for each in processes)
         # The calls of a location count from the first request about it.
         has_new = has_new or not set(watched or ()) <= set(self._watched_locations or ())
         now = self._owner.env.clock()
-        if now >= self._due_at or (has_new and not self._is_request_pending):
+        if now >= self._next_request_at or (has_new and not self._is_request_pending):
             self._watched_locations, self._change_number = watched, group.trial.change_number
-            questions = {(each.member_id, each.incarnation): self._list_questions(each, group) for each in processes}
-            self._question_counts = {process: len(found) for process, found in questions.items()}
-            self._request_number, self._is_request_pending, self._due_at = (
+            questions = {
+                (each.member_id, each.incarnation): self._build_offer_queries(each, group) for each in processes
+            }
+            self._query_counts_by_process = {process: len(found) for process, found in questions.items()}
+            self._request_number, self._is_request_pending, self._next_request_at = (
                 self._request_number + 1,
                 True,
                 now + REPLY_TIMEOUT_S,
             )
             places = [each.service_address for each in watched or ()]
-            wanted = OffersWanted(
+            wanted = AgentOffersRequest(
                 agent=self._owner.identity.name,
                 request_id=self._request_id,
                 questions=tuple(question for found in questions.values() for question in found),
-                watched_places=tuple(
-                    dict.fromkeys([*places, *((service, DEPARTED_MEMBERS_ADDRESS) for service, _ in places)])
+                watched_addresses=tuple(
+                    dict.fromkeys([*places, *((service, DEPARTED_MEMBERS_PSEUDO_ADDRESS) for service, _ in places)])
                 ),
                 is_new=not group.trial.previous_fingerprints,
             )
             self._owner.send(self._owner.parent, wanted)
-        self._owner.wake_at(WAKE_KEY, self._due_at)
+        self._owner.wake_at(WAKE_KEY, self._next_request_at)
 
-    def handle_reply(self, reply: OffersReply, group: AgentState) -> tuple[OffersAnswered | CallsCounted, ...]:
+    def handle_reply(
+        self, reply: OffersReply, group: AgentState
+    ) -> tuple[OfferAnswersReceived | CallCountsReceived, ...]:
         """Convert the root's reply to events for the agent, or to no events if the reply is outdated."""
         if not self._is_request_pending or reply.request_id != self._request_id:
             return ()
-        now, (shortest_s, longest_s) = self._owner.env.clock(), DELAY_LIMITS_S
-        since = min((each.since for each in group.offers.objections.values()), default=now)
-        is_awaited = self._question_counts and not group.trial.may_fail_more_calls
-        delay_s = min(max(shortest_s, (now - since) / 5), longest_s) if is_awaited else CALL_POLL_INTERVAL_S
-        self._is_request_pending, self._due_at = False, now + delay_s
+        now, (shortest_s, longest_s) = self._owner.env.clock(), RETRY_DELAY_RANGE_S
+        since = min((each.since for each in group.pending_offers.objections.values()), default=now)
+        is_awaited = self._query_counts_by_process and not group.trial.seems_to_raise_error_rate
+        delay_s = min(max(shortest_s, (now - since) / 5), longest_s) if is_awaited else CALL_COUNT_POLL_INTERVAL_S
+        self._is_request_pending, self._next_request_at = False, now + delay_s
         objections, answers = iter(reply.objections), []
-        for (name, incarnation), count in self._question_counts.items():
+        for (name, incarnation), count in self._query_counts_by_process.items():
             found = [each for each in islice(objections, count) if each]
-            answers.append(OfferAnswer(member_id=name, incarnation=incarnation, objection=found[0] if found else ""))
-        answered = OffersAnswered(answers=tuple(answers))
+            answers.append(
+                BalancerOfferAnswer(
+                    member_id=name, incarnation=incarnation, not_offered_reason=found[0] if found else ""
+                )
+            )
+        answered = OfferAnswersReceived(answers=tuple(answers))
         if self._watched_locations is None:
             return (answered,)
-        return answered, CallsCounted(
+        return answered, CallCountsReceived(
             change_number=self._change_number,
-            poll=CallCountSnapshot(watched_locations=self._watched_locations, call_counts=reply.counted),
+            call_counts=CallCountSnapshot(monitored_locations=self._watched_locations, call_counts=reply.counted),
         )
 
     @property
     def _request_id(self) -> str:
         return f"{self._owner.identity.incarnation}.{self._request_number}"
 
-    def _list_watched(self, group: AgentState) -> tuple[WatchedLocation, ...]:
+    def _list_watched_locations(self, group: AgentState) -> tuple[MonitoredLocation, ...]:
         return tuple(
-            WatchedLocation(
+            MonitoredLocation(
                 (at.service_name, at.address), version, strip_successor_suffix(process.member_id), process.incarnation
             )
-            for process, version in failing_calls.list_compared_processes(group.trial, group.all_processes)
+            for process, version in failing_calls.list_processes_to_compare(group.trial, group.all_processes)
             for at in (each.location for each in self._specs.list_registrations(process, group))
         )
 
-    def _list_questions(self, process: SupervisedMember, group: AgentState) -> list[OfferQuestion]:
+    def _build_offer_queries(self, process: SupervisedMember, group: AgentState) -> list[SuccessorOfferQuery]:
         """Build the queries that ask whether the balancers offer a new process like those it replaces.
 
         A successor is compared with its member, and a member with the members that may stop next.
@@ -161,9 +173,13 @@ class OfferRequests:
         if name != process.member_id:
             others = [group.members[name]]
         else:
-            settled = (each for other, each in group.members.items() if other not in group.offers.unconfirmed_members)
+            settled = (
+                each for other, each in group.members.items() if other not in group.pending_offers.unconfirmed_members
+            )
             others = list(
-                islice((each for each in settled if each.state is MemberState.SERVING), MAX_REPLACED_ADDRESSES)
+                islice(
+                    (each for each in settled if each.state is MemberState.SERVING), MAX_REPLACED_ADDRESSES_PER_QUERY
+                )
             )
         replaced = tuple(
             dict.fromkeys(
@@ -171,4 +187,4 @@ class OfferRequests:
             )
         )
         locations = (each.location for each in self._specs.list_registrations(process, group))
-        return [OfferQuestion(service=at.service_name, address=at.address, replaced=replaced) for at in locations]
+        return [SuccessorOfferQuery(service=at.service_name, address=at.address, replaced=replaced) for at in locations]

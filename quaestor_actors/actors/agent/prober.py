@@ -27,19 +27,19 @@ from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.tls import load_channel_credentials
 from quaestor_actors.adapters.health.grpc_health import HealthReport, HealthTarget, HealthTiming, HealthWatch
-from quaestor_actors.adapters.health.idleness import IdlenessWatch, IdleTarget
+from quaestor_actors.adapters.health.idleness import IdlenessPoller, IdlenessTarget
 from quaestor_actors.adapters.health.plain_probes import PlainProbes, PlainTarget
 from quaestor_actors.adapters.machine.mailbox import Mailbox
 from quaestor_actors.adapters.records.counter_file import CounterFile
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.member_name import MemberName
-from quaestor_actors.core.metrics.counter_files import PROBE_BUCKETS, build_probes_file_name
+from quaestor_actors.core.metrics.counter_files import PROBE_LATENCY_BUCKETS, build_probes_file_name
 from quaestor_actors.core.probe import ProbeKind
 
 ProbeTarget = tuple[str, int]
 """The member id and incarnation that identify a process whose health is checked."""
 
-_REMEDY = "let it answer health checks, or set `probe: tcp`"
+_UNKNOWN_HEALTH_HINT = "let it answer health checks, or set `probe: tcp`"
 
 ProbeReport = HealthReport[ProbeTarget] | MemberIdle | BaseException
 
@@ -64,14 +64,14 @@ class ProberActor(ProcessActor):
     The probes are in `adapters.health`.
     """
 
-    _idleness_watch: IdlenessWatch[ProbeTarget]
+    _idleness_watch: IdlenessPoller[ProbeTarget]
     _directory: Path
 
     def __init__(self) -> None:
         """Create the prober, which stays idle until it receives `StartProber`."""
         super().__init__()
-        self._reports: Mailbox[ProbeReport] = self.env.make(Mailbox)
-        self._loop = self.env.make(LoopThread, name="prober", on_crash=self._reports.post)
+        self._reports: Mailbox[ProbeReport] = self.env.create_adapter(Mailbox)
+        self._loop = self.env.create_adapter(LoopThread, name="prober", on_crash=self._reports.post)
         self._supervisors: dict[str, CarriedAddress] = {}
         """The address of each agent's supervisor, by agent name."""
         self._members: dict[str, _WatchedMember] = {}
@@ -114,13 +114,13 @@ class ProberActor(ProcessActor):
         self._directory = message.directory
         self.watch(self._reports.fd, self._send_reports)
         self._loop.start()
-        self._idleness_watch = self.env.make(IdlenessWatch, loop=self._loop, on_idle=self._report_idle)
+        self._idleness_watch = self.env.create_adapter(IdlenessPoller, loop=self._loop, on_idle=self._report_idle)
         self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
 
     # Members
 
     def _watch_agent(self, message: WatchAgent, sender: ActorAddress) -> None:
-        self._supervisors[message.agent] = CarriedAddress(process=sender, name=message.supervisor)
+        self._supervisors[message.agent] = CarriedAddress(carrier_address=sender, name=message.supervisor)
         wanted = {each.member_id for each in message.members}
         for name, watched in list(self._members.items()):
             if MemberName.parse(name).agent == message.agent and name not in wanted:
@@ -138,7 +138,7 @@ class ProberActor(ProcessActor):
             self._unwatch_member(before)
         probes = self._select_probes(request.plan)
         watched = self._members[request.member_id] = _WatchedMember(request=request, probes=probes)
-        self._loop.post(_prepare_add_call(probes, watched.target, request))
+        self._loop.post(_build_start_watch_callback(probes, watched.target, request))
 
     def _unwatch_member(self, watched: _WatchedMember) -> None:
         del self._members[watched.request.member_id]
@@ -147,22 +147,26 @@ class ProberActor(ProcessActor):
     def _select_probes(self, plan: ProbePlan) -> HealthWatch[ProbeTarget] | PlainProbes[ProbeTarget]:
         if plan.probe.kind is not ProbeKind.GRPC:
             if self._plain_probes is None:
-                self._plain_probes = self.env.make(
-                    PlainProbes, loop=self._loop, on_report=self._reports.post, on_check=self._count_check
+                self._plain_probes = self.env.create_adapter(
+                    PlainProbes, loop=self._loop, on_report=self._reports.post, on_check=self._record_check_duration
                 )
             return self._plain_probes
         timing = HealthTiming(
             response_timeout_s=plan.timeout_s,
             heartbeat_interval_s=plan.interval_s,
-            check_interval_s=min(1.0, plan.interval_s),
+            poll_interval_s=min(1.0, plan.interval_s),
         )
         if timing not in self._health_watches:
-            self._health_watches[timing] = self.env.make(
-                HealthWatch, loop=self._loop, timing=timing, on_report=self._reports.post, on_check=self._count_check
+            self._health_watches[timing] = self.env.create_adapter(
+                HealthWatch,
+                loop=self._loop,
+                timing=timing,
+                on_report=self._reports.post,
+                on_check=self._record_check_duration,
             )
         return self._health_watches[timing]
 
-    def _count_check(self, target: ProbeTarget, duration_s: float) -> None:
+    def _record_check_duration(self, target: ProbeTarget, duration_s: float) -> None:
         """Add a health check's duration to its agent's metrics.
 
         This runs on the background thread.
@@ -170,11 +174,11 @@ class ProberActor(ProcessActor):
         agent = MemberName.parse(target[0]).agent
         if agent not in self._check_counters:
             self._check_counters[agent] = CounterFile(self._directory / build_probes_file_name(agent))
-        self._check_counters[agent].observe(PROBE_BUCKETS, duration_s)
+        self._check_counters[agent].observe(PROBE_LATENCY_BUCKETS, duration_s)
 
     def _watch_idleness(self, message: WatchIdleness) -> None:
         plan = message.plan
-        where = IdleTarget(
+        where = IdlenessTarget(
             address=join_address(plan.host_name, message.port),
             service_names=plan.service_names,
             credentials=partial(load_channel_credentials, **asdict(plan.tls)) if plan.use_tls else None,
@@ -199,7 +203,7 @@ class ProberActor(ProcessActor):
             member_id, incarnation = report.key
             watched = self._members.get(member_id)
             if watched is not None and watched.target == report.key:
-                detail = f"{report.detail}; {_REMEDY}" if report.is_unknown else report.detail
+                detail = f"{report.detail}; {_UNKNOWN_HEALTH_HINT}" if report.is_unknown else report.detail
                 watched.last_health = MemberHealthChanged(
                     member_id=member_id, incarnation=incarnation, health=report.health, detail=detail
                 )
@@ -215,7 +219,7 @@ class ProberActor(ProcessActor):
             self.send(self._supervisors[agent], update)
 
 
-def _prepare_add_call(
+def _build_start_watch_callback(
     probes: HealthWatch[ProbeTarget] | PlainProbes[ProbeTarget], target: ProbeTarget, request: WatchMember
 ) -> Callable[[], None]:
     """Return a function that the background thread calls to start checking a member's health."""
@@ -229,7 +233,7 @@ def _prepare_add_call(
             timeout_s=plan.timeout_s,
             environment=dict(plan.environment),
             working_directory=plan.working_directory,
-            links=plan.links,
+            links=plan.release_links,
             use_tls=plan.use_tls,
             tls=plan.tls,
             process=request.process,

@@ -35,33 +35,35 @@ class AgentRegistrations:
         self._specs = specs
         self._agent = specs.plan.spec.agent_type
         self._registry: ActorAddress | CarriedAddress | None = None
-        self._epoch = 0
+        self._registry_epoch = 0
         self._registrations_by_member: dict[str, tuple[Registration, ...]] = {}
         self._uses_previous_spec = False
         """Whether members were still registered under the previous specification at the last refresh."""
 
     def attach_registry(self, registry: ActorAddress | CarriedAddress, epoch: int, group: AgentState) -> None:
         """Start using a new registry actor, and send it all registrations."""
-        self._registry, self._epoch = registry, epoch
-        self._announce_all(self._collect_registrations(group))
+        self._registry, self._registry_epoch = registry, epoch
+        self._send_all_registrations(self._collect_registrations(group))
 
-    def sync(self, group: AgentState) -> None:
+    def sync_registrations(self, group: AgentState) -> None:
         """Send all registrations again if any of them has changed."""
         if (current := self._collect_registrations(group)) != self._registrations_by_member:
-            self._announce_all(current)
+            self._send_all_registrations(current)
 
-    def refresh_outdated(self, group: AgentState) -> None:
+    def refresh_outdated_registrations(self, group: AgentState) -> None:
         """Register the members again once a trial has moved them to the new health check and specification."""
-        if self._uses_previous_spec and not group.trial.keeps_previous_check:
-            self.sync(group)
-        self._uses_previous_spec = group.trial.keeps_previous_check
+        if self._uses_previous_spec and not group.trial.keeps_old_health_check:
+            self.sync_registrations(group)
+        self._uses_previous_spec = group.trial.keeps_old_health_check
 
     def _collect_registrations(self, group: AgentState) -> MemberRegistrations:
         serving = [member for member in group.all_processes if member.state is MemberState.SERVING]
         found = {member.member_id: self._specs.list_registrations(member, group) for member in serving}
-        return self._keep_incarnations({name: registrations for name, registrations in found.items() if registrations})
+        return self._keep_registered_incarnations(
+            {name: registrations for name, registrations in found.items() if registrations}
+        )
 
-    def _keep_incarnations(self, by_member: MemberRegistrations) -> MemberRegistrations:
+    def _keep_registered_incarnations(self, by_member: MemberRegistrations) -> MemberRegistrations:
         """Return the registrations, keeping the old incarnation of each location that is already registered.
 
         A successor on a shared port has a later incarnation. If that were sent, balancers would drop the location, and
@@ -79,12 +81,12 @@ class AgentRegistrations:
             for name, member_registrations in by_member.items()
         }
 
-    def _announce_all(self, by_member: MemberRegistrations) -> None:
+    def _send_all_registrations(self, by_member: MemberRegistrations) -> None:
         if self._registry is None:
             return
         self._registrations_by_member = dict(by_member)
         registrations = tuple(each for member_registrations in by_member.values() for each in member_registrations)
-        message = AnnounceRegistrations(owner=self._agent, epoch=self._epoch, registrations=registrations)
+        message = AnnounceRegistrations(owner=self._agent, epoch=self._registry_epoch, registrations=registrations)
         self._owner.send(self._registry, message)
 
     def switch_to_successor(self, name: str) -> None:
@@ -117,12 +119,12 @@ class AgentRegistrations:
             return
         known, current = self._registrations_by_member.pop(member_id, ()), {each.location for each in registrations}
         if gone := tuple(each for each in known if each.location not in current):
-            deregister = DeregisterLocations(owner=self._agent, epoch=self._epoch, registrations=gone)
+            deregister = DeregisterLocations(owner=self._agent, epoch=self._registry_epoch, registrations=gone)
             self._owner.send(self._registry, deregister)
         if known and {each.location for each in known} == current:
             # Its successor now has the port.
             self._registrations_by_member[member_id] = known
         elif registrations:
             self._registrations_by_member[member_id] = registrations
-            register = RegisterLocations(owner=self._agent, epoch=self._epoch, registrations=registrations)
+            register = RegisterLocations(owner=self._agent, epoch=self._registry_epoch, registrations=registrations)
             self._owner.send(self._registry, register)

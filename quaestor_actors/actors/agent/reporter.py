@@ -6,34 +6,34 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from quaestor_actors.actors.agent.deferred_starts import DeferredStarts
-from quaestor_actors.actors.agent.gate import AgentGate
-from quaestor_actors.actors.agent.member_orphans import MemberOrphans
+from quaestor_actors.actors.agent.deferred_starts import MemberStarter
+from quaestor_actors.actors.agent.gate import AgentStartGate
+from quaestor_actors.actors.agent.member_orphans import OrphanCleaner
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.messages.agent import AgentChanged
 from quaestor_actors.actors.messages.view import JobView, MemberView, build_member_view
-from quaestor_actors.core.agent.offers import list_visible_objections
+from quaestor_actors.core.agent.offers import list_not_offered_reasons
 from quaestor_actors.core.agent.state import AgentState
-from quaestor_actors.core.hosts.grants import JobRecord, StepRequest, StepResult
+from quaestor_actors.core.hosts.grants import JobRecord, StepRunRequest, StepRunResult
 from quaestor_actors.core.member.state import SupervisedMember
 from quaestor_actors.core.tree.cluster_agents import AgentReport
 
 if TYPE_CHECKING:
-    from quaestor_actors.actors.agent.job_runs import JobRuns
+    from quaestor_actors.actors.agent.job_runs import JobRunManager
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _ReportedAgent:
+class _AgentSummary:
     """The agent-level part of a supervisor's report to the root, without the members."""
 
     report: AgentReport
-    grant: int
-    command: int
+    grant_number: int
+    last_command_number: int
     job: JobView | None
-    record: JobRecord | None
-    step_request: StepRequest | None
-    step_result: StepResult | None
+    job_record: JobRecord | None
+    step_request: StepRunRequest | None
+    step_result: StepRunResult | None
 
 
 class AgentReporter:
@@ -43,30 +43,30 @@ class AgentReporter:
         self,
         owner: TreeActor,
         specs: AgentSpecifications,
-        gate: AgentGate,
-        starts: DeferredStarts,
-        orphans: MemberOrphans,
+        gate: AgentStartGate,
+        starts: MemberStarter,
+        orphans: OrphanCleaner,
     ) -> None:
         self._owner = owner
         self._specs = specs
         self._gate = gate
         self._starts = starts
         self._orphans = orphans
-        self.command_number = 0
+        self.last_command_number = 0
         """The sequence number of the last operator command that the supervisor received."""
-        self._last_agent: _ReportedAgent | None = None
+        self._last_summary: _AgentSummary | None = None
         """The agent summary that was last sent to the root, or None before the first report."""
         self._last_members: Mapping[str, SupervisedMember] = {}
         self._last_successors: Mapping[str, SupervisedMember] = {}
         self._last_blocking_reason = ""
         self._last_objections: Mapping[str, str] = {}
 
-    def report_changes(self, group: AgentState, job: JobRuns | None) -> None:
+    def report_changes(self, group: AgentState, job: JobRunManager | None) -> None:
         """Send the root whatever has changed in the agent since the last report."""
-        agent, objections = self._summarize_agent(group, job), list_visible_objections(group.offers)
+        agent, objections = self._summarize_agent(group, job), list_not_offered_reasons(group.pending_offers)
         # A service may have become a job, or a job a service.
-        is_complete = self._last_agent is None or (self._last_agent.job is None) != (job is None)
-        affects_all = is_complete or self._affects_all_views(agent, objections)
+        is_complete = self._last_summary is None or (self._last_summary.job is None) != (job is None)
+        affects_all = is_complete or self._affects_all_member_views(agent, objections)
         changed = [
             member
             for name, member in group.members.items()
@@ -75,62 +75,64 @@ class AgentReporter:
             or self._last_successors.get(name) is not group.successors.get(name)
         ]
         removed = () if is_complete else tuple(name for name in self._last_members if name not in group.members)
-        if not (changed or removed) and agent == self._last_agent:
+        if not (changed or removed) and agent == self._last_summary:
             return
-        self._last_agent, self._last_members, self._last_successors = agent, dict(group.members), group.successors
+        self._last_summary, self._last_members, self._last_successors = agent, dict(group.members), group.successors
         self._last_blocking_reason, self._last_objections = self._gate.blocking_reason, objections
         zero = self._owner.to_epoch(0.0)
         update = AgentChanged(
             agent=self._owner.identity.name,
             incarnation=self._owner.identity.incarnation,
             report=agent.report,
-            members=tuple(self._build_view(member, group, job, zero) for member in changed),
+            members=tuple(self._build_member_view(member, group, job, zero) for member in changed),
             removed_members=removed,
-            is_complete=is_complete,
-            grant=agent.grant,
-            last_command=agent.command,
+            has_all_members=is_complete,
+            grant_number=agent.grant_number,
+            last_command_number=agent.last_command_number,
             restarts=tuple(zero + at for at in group.restart_times),
-            record=agent.record,
+            job_record=agent.job_record,
             step_request=agent.step_request,
             step_result=agent.step_result,
         )
         self._owner.send(self._owner.parent, update)
 
-    def _summarize_agent(self, group: AgentState, job: JobRuns | None) -> _ReportedAgent:
+    def _summarize_agent(self, group: AgentState, job: JobRunManager | None) -> _AgentSummary:
         report = self._gate.build_report(group)
         if self._specs.plan.spec.never_run_twice and self._orphans.signalled_pids:
             # An agent that takes over its data waits for these processes, too.
             report = replace(report, has_processes=True)
-        return _ReportedAgent(
+        return _AgentSummary(
             report=report,
-            grant=self._specs.plan.grant,
-            command=self.command_number,
+            grant_number=self._specs.plan.grant_number,
+            last_command_number=self.last_command_number,
             job=None if job is None else job.view,
-            record=None if job is None else job.desired_record,
-            step_request=self._starts.step.request,
-            step_result=self._starts.step.result,
+            job_record=None if job is None else job.history_for_etcd,
+            step_request=self._starts.floating_step_state.request,
+            step_result=self._starts.floating_step_state.result,
         )
 
-    def _affects_all_views(self, agent: _ReportedAgent, objections: Mapping[str, str]) -> bool:
+    def _affects_all_member_views(self, agent: _AgentSummary, objections: Mapping[str, str]) -> bool:
         """Return whether an agent-level change requires the views of all members to be sent again.
 
         That is a change that a member's view shows, but that is not in the member's state.
         """
-        report, last = agent.report, (self._last_agent or agent).report
-        is_other_trial = last.change != report.change and bool(last.affected or report.affected)
+        report, last = agent.report, (self._last_summary or agent).report
+        is_other_trial = last.change != report.change and bool(
+            last.affected_member_count or report.affected_member_count
+        )
         return (
             is_other_trial
             or self._gate.blocking_reason != self._last_blocking_reason
             or objections != self._last_objections
-            or (agent.job is not None and agent != self._last_agent)
+            or (agent.job is not None and agent != self._last_summary)
         )
 
-    def _build_view(
-        self, member: SupervisedMember, group: AgentState, job: JobRuns | None, epoch_of_zero: float
+    def _build_member_view(
+        self, member: SupervisedMember, group: AgentState, job: JobRunManager | None, epoch_of_zero: float
     ) -> MemberView:
         view = build_member_view(
             self._gate.with_blocking_reason(member, group.configured_fingerprints),
-            host=self._specs.select_reach_spec(member, group).host_name,
+            host=self._specs.select_running_member_spec(member, group).host_name,
             epoch_of_zero=epoch_of_zero,
             successor=group.successors.get(member.member_id),
             is_changed=group.trial.is_applied_to_member(member),

@@ -16,7 +16,7 @@ from quaestor_actors.actors.messages.prober import ProbePlan, build_probe_plan
 from quaestor_actors.adapters.members import start_prerequisites
 from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.core.agent import earlier_specs
-from quaestor_actors.core.agent.launch import compute_fingerprints
+from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.agent.rules import build_registrations
 from quaestor_actors.core.agent.state import AgentState, MembersReconfigured
 from quaestor_actors.core.hosts.floating import build_reconfigured_event
@@ -33,8 +33,8 @@ class AgentSpecifications:
     def __init__(self, plan: AgentPlan, runtime_directory: Path) -> None:
         """Store the first plan, and the cluster's runtime directory."""
         self.runtime_directory = runtime_directory
-        self._earlier_specs: earlier_specs.EarlierSpecs = {}
-        self._never_twice_fingerprints: set[str] = set()
+        self._earlier_specs: earlier_specs.StartSpecsByMember = {}
+        self._never_run_twice_fingerprints: set[str] = set()
         """The specification fingerprints of the processes that were started with `neverRunTwice`."""
         self._secrets: frozenset[str] = frozenset()
         """The secret values from `envFile` in all of the agent's plans so far, which are masked in output.
@@ -45,15 +45,15 @@ class AgentSpecifications:
 
     def apply_plan(self, plan: AgentPlan) -> None:
         """Make a plan the agent's current one, and locate its executables on this machine."""
-        previous = None if plan.previous is None else start_prerequisites.locate_executable(plan.previous)
-        self.plan = replace(plan, spec=start_prerequisites.locate_executable(plan.spec), previous=previous)
+        previous = None if plan.previous_spec is None else start_prerequisites.locate_executable(plan.previous_spec)
+        self.plan = replace(plan, spec=start_prerequisites.locate_executable(plan.spec), previous_spec=previous)
         self._secrets |= select_secrets((*plan.spec.secrets, *(() if previous is None else previous.secrets)))
-        self._fingerprints = compute_fingerprints(self.plan.spec)
-        self._previous_fingerprints = {} if previous is None else compute_fingerprints(previous)
+        self._fingerprints = compute_launch_fingerprints(self.plan.spec)
+        self._previous_fingerprints = {} if previous is None else compute_launch_fingerprints(previous)
         self._probe_plan = self._previous_probe_plan = build_probe_plan(self.plan)
         if previous is not None:
-            rules = plan.previous_rules or plan.rules
-            self._previous_probe_plan = build_probe_plan(replace(self.plan, spec=previous, rules=rules))
+            rules = plan.previous_member_rules or plan.member_rules
+            self._previous_probe_plan = build_probe_plan(replace(self.plan, spec=previous, member_rules=rules))
 
     @property
     def stop_signal(self) -> signal.Signals:
@@ -69,25 +69,27 @@ class AgentSpecifications:
         secrets = self._secrets | kept_secrets.read_secret_values(self.runtime_directory) if text else None
         return mask_secrets(text, secrets) if secrets else text
 
-    def remember_spec(self, members: Mapping[str, SupervisedMember], spec: AgentSpec) -> None:
+    def remember_members_spec(self, members: Mapping[str, SupervisedMember], spec: AgentSpec) -> None:
         """Remember the specification that the running members were started with, before a new one replaces it."""
-        self._earlier_specs = earlier_specs.remember_live_specs(self._earlier_specs, members, spec)
-        self._never_twice_fingerprints = {
+        self._earlier_specs = earlier_specs.record_specs_of_running_members(self._earlier_specs, members, spec)
+        self._never_run_twice_fingerprints = {
             members[name].fingerprint for name, (_, each) in self._earlier_specs.items() if each.never_run_twice
         }
 
-    def choose_rules(self, group: AgentState) -> MemberRules:
+    def choose_member_rules(self, group: AgentState) -> MemberRules:
         """Return the agent's supervision rules, with successors disabled while `neverRunTwice` still applies.
 
         A change that removes `neverRunTwice` still starts no successor.
         """
-        previous = self.plan.previous
+        previous = self.plan.previous_spec
         old = (
-            (self._never_twice_fingerprints - {*self._fingerprints.values()}) if self._never_twice_fingerprints else ()
+            (self._never_run_twice_fingerprints - {*self._fingerprints.values()})
+            if self._never_run_twice_fingerprints
+            else ()
         )
         is_left = bool(old) and any(member.fingerprint in old for member in group.members.values())
         is_alone = is_left or (previous is not None and previous.never_run_twice)
-        return replace(self.plan.rules, max_surge=0) if is_alone else self.plan.rules
+        return replace(self.plan.member_rules, max_surge=0) if is_alone else self.plan.member_rules
 
     def build_reconfigured_event(self, *, by: str = "") -> MembersReconfigured:
         """Build the event that tells the agent's state machine about the current plan.
@@ -99,13 +101,13 @@ class AgentSpecifications:
         event = replace(
             build_reconfigured_event(plan.spec),
             change_number=plan.change,
-            previous_fingerprints=previous if plan.previous is None else self._previous_fingerprints,
-            previous_ports={} if plan.previous is None else build_reconfigured_event(plan.previous).ports,
+            previous_fingerprints=previous if plan.previous_spec is None else self._previous_fingerprints,
+            previous_ports={} if plan.previous_spec is None else build_reconfigured_event(plan.previous_spec).ports,
             stage=plan.stage,
-            released_members=plan.released,
-            stop_reason=plan.failure,
+            early_stopped_members=plan.released_members,
+            stop_reason=plan.change_failure_reason,
             max_members=plan.max_changed_members,
-            has_new_check=plan.rules.has_health_check and self._probe_plan != self._previous_probe_plan,
+            has_new_health_check=plan.member_rules.has_health_check and self._probe_plan != self._previous_probe_plan,
         )
         return replace(event, added_reason=f"added by {by}", removed_reason=f"removed by {by}") if by else event
 
@@ -117,18 +119,22 @@ class AgentSpecifications:
         name = strip_successor_suffix(member_id)
         successor = group.successors.get(name) if name != member_id else None
         wanted = group.configured_fingerprints.get(name) if successor is None else successor.fingerprint
-        if self.plan.previous is None or wanted == self._fingerprints.get(name):
+        if self.plan.previous_spec is None or wanted == self._fingerprints.get(name):
             return self.plan.spec
-        return self.plan.previous
+        return self.plan.previous_spec
 
-    def select_reach_spec(self, member: SupervisedMember, group: AgentState) -> AgentSpec:
+    def select_running_member_spec(self, member: SupervisedMember, group: AgentState) -> AgentSpec:
         """Return the specification by which a running member is health-checked and registered."""
-        name, previous = strip_successor_suffix(member.member_id), self.plan.previous
+        name, previous = strip_successor_suffix(member.member_id), self.plan.previous_spec
         if previous is not None and member.fingerprint != self._fingerprints.get(name):
-            return earlier_specs.select_probe_spec(member, previous, self._previous_fingerprints, self._earlier_specs)
-        if previous is not None and group.trial.keeps_previous_check and member.member_id == name:
+            return earlier_specs.select_spec_for_health_check(
+                member, previous, self._previous_fingerprints, self._earlier_specs
+            )
+        if previous is not None and group.trial.keeps_old_health_check and member.member_id == name:
             return previous
-        return earlier_specs.select_probe_spec(member, self.plan.spec, self._fingerprints, self._earlier_specs)
+        return earlier_specs.select_spec_for_health_check(
+            member, self.plan.spec, self._fingerprints, self._earlier_specs
+        )
 
     def list_registrations(self, member: SupervisedMember, group: AgentState) -> tuple[Registration, ...]:
         """Return the service registrations that a member's process should have while it serves."""
@@ -136,12 +142,12 @@ class AgentSpecifications:
         if member.port is None or (is_successor and group.shares_port(member)):
             # A location has one registration, that of the member itself.
             return ()
-        return build_registrations(self.select_reach_spec(member, group), member.port, member.incarnation)
+        return build_registrations(self.select_running_member_spec(member, group), member.port, member.incarnation)
 
     def select_probe_plan(self, member: SupervisedMember, group: AgentState) -> ProbePlan:
         """Return the settings for a member's health check."""
-        spec = self.select_reach_spec(member, group)
-        if spec is self.plan.previous:
+        spec = self.select_running_member_spec(member, group)
+        if spec is self.plan.previous_spec:
             return self._previous_probe_plan
         if spec is self.plan.spec:
             return self._probe_plan

@@ -7,11 +7,11 @@ from pathlib import Path
 
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.base import TreeActor
-from quaestor_actors.actors.event_ring import EventRing
+from quaestor_actors.actors.event_ring import EventRecorder
 from quaestor_actors.adapters.records.counter_file import CounterFile
-from quaestor_actors.adapters.records.state_file import StateFile
+from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.core.agent import restart_kind
-from quaestor_actors.core.agent.events import list_group_events
+from quaestor_actors.core.agent.events import list_state_change_events
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.metrics.counter_files import build_restarts_file_name
@@ -25,14 +25,14 @@ class AgentStateRecorder:
         agent = specs.plan.spec.agent_type
         self._owner = owner
         self._specs = specs
-        self.ring = EventRing(owner, log_directory / f"{agent}.events")
+        self.event_recorder = EventRecorder(owner, log_directory / f"{agent}.events")
         """The writer of the agent's event log, which all components of the supervisor share.
 
         So events that wait for disk space keep their order.
         """
-        self._state_file = owner.env.make(StateFile, state_path)
+        self._state_file = owner.env.create_adapter(AgentStateFile, state_path)
         self._restart_counters = CounterFile(state_path.with_name(build_restarts_file_name(agent)))
-        self._last_saved_group = AgentState()
+        self._last_saved_state = AgentState()
         self._has_write_failed = False
 
     @property
@@ -45,8 +45,8 @@ class AgentStateRecorder:
 
         The first events will be the differences from it.
         """
-        self._last_saved_group = self._state_file.load()
-        return self._last_saved_group
+        self._last_saved_state = self._state_file.load()
+        return self._last_saved_state
 
     def save(self, group: AgentState) -> None:
         """Save the agent's state, and then the events and restarts that happened since the last save.
@@ -62,7 +62,7 @@ class AgentStateRecorder:
             self._has_write_failed = True
         else:
             self._has_write_failed = False
-        before, self._last_saved_group = self._last_saved_group, group
+        before, self._last_saved_state = self._last_saved_state, group
         spec = self._specs.plan.spec
         if spec.job is not None:
             # The events of a job are about its runs, and none of them is a restart.
@@ -72,10 +72,12 @@ class AgentStateRecorder:
             self._restart_counters.add(
                 (number - 1) * len(restart_kind.RESTART_KINDS) + restart_kind.RESTART_KINDS.index(kind)
             )
-        self.ring.write(list_group_events(before, group, agent=spec.agent_type, at=self.ring.now))
+        self.event_recorder.write(
+            list_state_change_events(before, group, agent=spec.agent_type, at=self.event_recorder.now)
+        )
         self._restart_counters.restore_file_if_removed()
 
-    def remove(self) -> None:
+    def remove_state_file(self) -> None:
         """Remove the agent's state file after every member has stopped.
 
         The event log stays.

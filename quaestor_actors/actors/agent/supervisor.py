@@ -15,25 +15,25 @@ from thespian.actors import ActorAddress
 from quaestor_actors.actors import event_ring
 from quaestor_actors.actors.agent import deferred_starts, gate, member_orphans, member_outputs, offer_requests
 from quaestor_actors.actors.agent.adoption import adopt_members
-from quaestor_actors.actors.agent.decider import AgentDecider, DecisionMoment
-from quaestor_actors.actors.agent.deferred_starts import DeferredStarts, SpawnResults
-from quaestor_actors.actors.agent.gate import AgentGate
+from quaestor_actors.actors.agent.decider import AgentDecider, DecisionInputs
+from quaestor_actors.actors.agent.deferred_starts import MemberStarter, SpawnResults
+from quaestor_actors.actors.agent.gate import AgentStartGate
 from quaestor_actors.actors.agent.host_starts import HostStartLimiter
 from quaestor_actors.actors.agent.host_watch import SharedHostMonitor
-from quaestor_actors.actors.agent.member_effects import MemberEffects
-from quaestor_actors.actors.agent.member_orphans import MemberOrphans
+from quaestor_actors.actors.agent.member_effects import MemberEffectDispatcher
+from quaestor_actors.actors.agent.member_orphans import OrphanCleaner
 from quaestor_actors.actors.agent.member_probes import MemberProbes
 from quaestor_actors.actors.agent.member_processes import MemberProcesses
-from quaestor_actors.actors.agent.offer_requests import OfferRequests
+from quaestor_actors.actors.agent.offer_requests import OfferStatusPoller
 from quaestor_actors.actors.agent.registrations import AgentRegistrations
 from quaestor_actors.actors.agent.reporter import AgentReporter
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.agent.state_recorder import AgentStateRecorder
 from quaestor_actors.actors.carrier import CarriedActor
 from quaestor_actors.actors.messages.agent import (
+    AgentDependenciesMet,
     CommandMembers,
     ConfigureAgent,
-    OpenAgent,
     RegistryAvailable,
     StartAgent,
     build_command_events,
@@ -41,15 +41,15 @@ from quaestor_actors.actors.messages.agent import (
 from quaestor_actors.actors.messages.offers import OffersReply
 from quaestor_actors.actors.messages.prober import HealthUpdate, ProberAvailable
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
-from quaestor_actors.core.agent.group import are_all_stopped, release_group
+from quaestor_actors.core.agent.group import are_all_members_stopped, mark_agent_unsupervised
 from quaestor_actors.core.agent.state import DeadlinesDue, Event, MemberFactReported, ReplaceAll, StartAll, StopAll
 from quaestor_actors.core.hosts.grants import JobRecord
 from quaestor_actors.core.member.state import Effect, ProcessSpawned
 from quaestor_actors.core.spec import ShutdownAction
 from quaestor_actors.core.states import AgentPhase, MemberState
 
-PERIODIC_CHECK_KEY = "periodic check"
-MAX_CHECK_INTERVAL_S = 10.0
+PERIODIC_CHECK_WAKE_KEY = "periodic check"
+MAX_PERIODIC_CHECK_INTERVAL_S = 10.0
 """The maximum seconds between two periodic checks, which save the state and measure memory.
 
 A shorter heartbeat makes them more frequent.
@@ -68,32 +68,32 @@ class AgentSupervisor(CarriedActor):
         This handles the first message.
         """
         state_path, logs, tag = message.state_path, message.log_directory, str(message.state_path)
-        environment = self.compute_once_per_handler("environment", lambda: dict(message.environment))
+        environment = self.compute_once_per_message("environment", lambda: dict(message.environment))
         self._specs = specs = AgentSpecifications(message.plan, state_path.parent.parent)
-        self._gate = AgentGate(self, specs, is_open=message.gate_open)
+        self._gate = AgentStartGate(self, specs, is_open=message.are_dependencies_met)
         self._recorder = AgentStateRecorder(self, specs, state_path=state_path, log_directory=logs)
-        ring = self._recorder.ring
+        ring = self._recorder.event_recorder
         self._processes = MemberProcesses(self, specs, environment=environment, log_directory=logs, ring=ring, tag=tag)
-        self._orphans = MemberOrphans(self, tag=tag, on_gone=self._apply_events)
-        self._starts = DeferredStarts(self, specs, self._processes, self._orphans)
+        self._orphan_cleaner = OrphanCleaner(self, tag=tag, on_gone=self._apply_events)
+        self._member_starter = MemberStarter(self, specs, self._processes, self._orphan_cleaner)
         self._probes = MemberProbes(self, specs)
         self._registrations = AgentRegistrations(self, specs)
-        self._offers = OfferRequests(self, specs)
-        self._decider = AgentDecider(self, specs, self._starts, log_directory=logs, ring=ring)
-        self._reporter = AgentReporter(self, specs, self._gate, self._starts, self._orphans)
-        self._effects = MemberEffects(
-            self, specs, self._starts, self._processes, self._recorder, self._probes, self._registrations
+        self._offer_poller = OfferStatusPoller(self, specs)
+        self._decider = AgentDecider(self, specs, self._member_starter, log_directory=logs, ring=ring)
+        self._reporter = AgentReporter(self, specs, self._gate, self._member_starter, self._orphan_cleaner)
+        self._effect_dispatcher = MemberEffectDispatcher(
+            self, specs, self._member_starter, self._processes, self._recorder, self._probes, self._registrations
         )
 
-        gate_events, reconfiguration = self._gate.check_new_plan(), specs.build_reconfigured_event()
-        self._group, effects = adopt_members(self, specs, self._processes, self._recorder.load(), reconfiguration)
-        start = StartAll(is_gate_open=self._gate.is_open, is_fresh_launch=message.fresh)
+        gate_events, reconfiguration = self._gate.check_located_prerequisites(), specs.build_reconfigured_event()
+        self._agent_state, effects = adopt_members(self, specs, self._processes, self._recorder.load(), reconfiguration)
+        start = StartAll(can_start_members=self._gate.is_open, is_fresh_launch=message.is_fresh_launch)
         self._apply_events(reconfiguration, start, *gate_events, effects=effects)
         self._run_periodic_check()
         monitor = self.get_shared_part(SharedHostMonitor)
         monitor.follow_directory(self, state_path.parent, self._run_periodic_check, with_names=True)
         self.send(self.parent, ActorReady(identity=self.identity, pid=os.getpid()))
-        self._offers.enable(self._group)
+        self._offer_poller.enable(self._agent_state)
 
     # From messages, wakeups and exits to events
 
@@ -102,30 +102,30 @@ class AgentSupervisor(CarriedActor):
         match message:
             case StartAgent():
                 self._start_agent(message)
-            case OpenAgent():
+            case AgentDependenciesMet():
                 self._apply_events(*self._gate.open())
             case ConfigureAgent():
-                self._configure(message)
+                self._apply_new_plan(message)
             case ReplaceAll():
                 self._apply_events(*self._gate.check_prerequisites(), message)
             case CommandMembers():
-                self._reporter.command_number = message.number
-                if message.record and self._decider.job is not None:
-                    self._decider.job.restore_from_backup(message.record)
+                self._reporter.last_command_number = message.number
+                if message.backup_job_history and self._decider.job is not None:
+                    self._decider.job.restore_from_backup(message.backup_job_history)
                 self._apply_events(*self._gate.check_prerequisites(), *build_command_events(message))
             case JobRecord():
                 if self._decider.job is not None:
-                    self._decider.job.apply_stored_record(message)
+                    self._decider.job.apply_history_from_etcd(message)
                     self._apply_events(DeadlinesDue())
             case RegistryAvailable():
-                self._registrations.attach_registry(message.registry, message.epoch, self._group)
+                self._registrations.attach_registry(message.registry, message.epoch, self._agent_state)
             case ProberAvailable():
-                self._probes.attach_prober(message, self._group)
+                self._probes.attach_prober(message, self._agent_state)
             case HealthUpdate():
                 if self._probes.is_from_current_prober(message):
-                    self._apply_events(*self._probes.extract_facts(message))
+                    self._apply_events(*self._probes.extract_member_facts(message))
             case OffersReply():
-                self._apply_events(*self._offers.handle_reply(message, self._group))
+                self._apply_events(*self._offer_poller.handle_reply(message, self._agent_state))
             case StopActor():
                 self._stop(message)
             case _:
@@ -134,25 +134,27 @@ class AgentSupervisor(CarriedActor):
     def on_wake(self, key: str) -> None:
         """Pass an expired timer on to the component of the supervisor that set it."""
         match key:
-            case _ if key == PERIODIC_CHECK_KEY:
+            case _ if key == PERIODIC_CHECK_WAKE_KEY:
                 self._run_periodic_check()
-            case deferred_starts.WAKE_KEY | member_orphans.SCAN_KEY:
+            case deferred_starts.WAKE_KEY | member_orphans.SCAN_WAKE_KEY:
                 self._apply_events()
             case member_orphans.WAKE_KEY:
-                self._orphans.kill_signalled_orphans()
+                self._orphan_cleaner.kill_signalled_orphans()
             case member_outputs.WAKE_KEY:
                 self._processes.poll_logs()
             case event_ring.WAKE_KEY:
-                self._recorder.ring.write(())
+                self._recorder.event_recorder.write(())
             case offer_requests.WAKE_KEY:
-                self._offers.send_request_if_due(self._group)
+                self._offer_poller.send_request_if_due(self._agent_state)
             case gate.WAKE_KEY:
                 self._apply_events(*self._gate.check_prerequisites())
             case _:
                 # A deadline has passed, or a start slot is free.
-                may_restart = any(member.state is MemberState.BACKING_OFF for member in self._group.members.values())
+                may_restart = any(
+                    member.state is MemberState.BACKING_OFF for member in self._agent_state.members.values()
+                )
                 gate_events = self._gate.check_prerequisites() if may_restart else ()
-                self._apply_events(*gate_events, *self._processes.measure_cpu_waits(self._group), DeadlinesDue())
+                self._apply_events(*gate_events, *self._processes.measure_cpu_waits(self._agent_state), DeadlinesDue())
 
     def on_descriptors_handled(self) -> None:
         """Handle all member exits that happened at the same time together, so the state is written only once.
@@ -161,34 +163,34 @@ class AgentSupervisor(CarriedActor):
         """
         if not (exits := self._processes.take_exits()):
             return
-        moment = self._decider.sample_moment()
-        spawn_results = self._starts.start_replacements(exits, self._group, moment.now)
+        moment = self._decider.sample_decision_inputs()
+        spawn_results = self._member_starter.start_replacements(exits, self._agent_state, moment.now)
         has_started = any(isinstance(result.fact, ProcessSpawned) for result in spawn_results.values())
         gate_events = () if has_started else self._gate.check_prerequisites()
-        facts = [MemberFactReported(member_id=each.member_id, fact=each.explain()) for each in exits]
+        facts = [MemberFactReported(member_id=each.member_id, fact=each.build_detailed_fact()) for each in exits]
         # A start that has failed because of a missing prerequisite does not count as failed.
         self._apply_events(*gate_events, *facts, moment=moment, spawn_results=None if gate_events else spawn_results)
 
-    def _configure(self, message: ConfigureAgent) -> None:
-        self._specs.remember_spec(self._group.members, self._specs.plan.spec)
+    def _apply_new_plan(self, message: ConfigureAgent) -> None:
+        self._specs.remember_members_spec(self._agent_state.members, self._specs.plan.spec)
         self._specs.apply_plan(message.plan)
-        self._decider.sync_job()
-        reconfiguration = self._specs.build_reconfigured_event(by=message.by)
-        self._apply_events(*self._gate.check_new_plan(), reconfiguration)
-        self._probes.sync_watches(self._group)
-        self._registrations.sync(self._group)
+        self._decider.sync_job_with_plan()
+        reconfiguration = self._specs.build_reconfigured_event(by=message.scaled_by)
+        self._apply_events(*self._gate.check_located_prerequisites(), reconfiguration)
+        self._probes.sync_watches(self._agent_state)
+        self._registrations.sync_registrations(self._agent_state)
         self._run_periodic_check()
         self._processes.poll_logs()
 
     def _run_periodic_check(self) -> None:
         """Save any unsaved state, and measure the members' memory if they are restarted above a memory limit."""
         # The directory of the state file may have been removed and made anew.
-        self._recorder.save(self._group)
-        if self._specs.plan.rules.recycling_bytes:
-            self._apply_events(*self._processes.measure_memory(self._group.members))
-        is_due_again = self._specs.plan.rules.recycling_bytes or self._recorder.has_unsaved_changes
-        interval_s = min(MAX_CHECK_INTERVAL_S, self._specs.plan.heartbeat_interval_s)
-        self.wake_at(PERIODIC_CHECK_KEY, self.env.clock() + interval_s if is_due_again else None)
+        self._recorder.save(self._agent_state)
+        if self._specs.plan.member_rules.recycling_memory_bytes:
+            self._apply_events(*self._processes.measure_memory(self._agent_state.members))
+        is_due_again = self._specs.plan.member_rules.recycling_memory_bytes or self._recorder.has_unsaved_changes
+        interval_s = min(MAX_PERIODIC_CHECK_INTERVAL_S, self._specs.plan.heartbeat_interval_s)
+        self.wake_at(PERIODIC_CHECK_WAKE_KEY, self.env.clock() + interval_s if is_due_again else None)
 
     # From events to effects
 
@@ -196,7 +198,7 @@ class AgentSupervisor(CarriedActor):
         self,
         *events: Event,
         effects: Sequence[Effect] = (),
-        moment: DecisionMoment | None = None,
+        moment: DecisionInputs | None = None,
         spawn_results: SpawnResults | None = None,
     ) -> None:
         """Feed events to the agent's state machine and perform its effects, until they cause no more events.
@@ -209,51 +211,58 @@ class AgentSupervisor(CarriedActor):
         """
         pending: Sequence[Event] = events
         while pending:
-            self._group, caused = self._decider.decide(self._group, pending, moment or self._decider.sample_moment())
-            pending = self._effects.perform_all((*effects, *caused), self._group, spawn_results or {})
+            self._agent_state, caused = self._decider.decide(
+                self._agent_state, pending, moment or self._decider.sample_decision_inputs()
+            )
+            pending = self._effect_dispatcher.perform_effects(
+                (*effects, *caused), self._agent_state, spawn_results or {}
+            )
             effects, moment = (), None
-        if facts := self._starts.retry_deferred(self._group):
+        if facts := self._member_starter.retry_deferred_starts(self._agent_state):
             self._apply_events(*facts)
         else:
-            self._finish_decisions()
+            self._propagate_new_state()
 
-    def _finish_decisions(self) -> None:
+    def _propagate_new_state(self) -> None:
         """Update probes, registrations and reports for the agent's new state, and exit if it has stopped."""
-        is_stopping, have_stopped = self._group.phase is AgentPhase.STOPPING, are_all_stopped(self._group)
+        is_stopping, have_stopped = (
+            self._agent_state.phase is AgentPhase.STOPPING,
+            are_all_members_stopped(self._agent_state),
+        )
         if have_stopped or not is_stopping:
-            self._orphans.signal_orphans(self._specs.stop_signal)
-        self._probes.refresh_outdated(self._group)
-        self._registrations.refresh_outdated(self._group)
-        self._offers.send_request_if_due(self._group)
-        self._reporter.report_changes(self._group, self._decider.job)
+            self._orphan_cleaner.signal_orphans(self._specs.stop_signal)
+        self._probes.refresh_outdated_watches(self._agent_state)
+        self._registrations.refresh_outdated_registrations(self._agent_state)
+        self._offer_poller.send_request_if_due(self._agent_state)
+        self._reporter.report_changes(self._agent_state, self._decider.job)
         if self._decider.job is not None:
-            self._decider.job.write_events(self._group)
-        self._decider.schedule_next_decision(self._group)
-        if is_stopping and have_stopped and self._orphans.are_gone:
+            self._decider.job.write_run_events(self._agent_state)
+        self._decider.schedule_next_decision(self._agent_state)
+        if is_stopping and have_stopped and self._orphan_cleaner.are_all_orphans_gone:
             self._finish_stop()
 
     # Stopping
 
     def _stop(self, message: StopActor) -> None:
-        if message.is_leaving or self._specs.plan.spec.shutdown_action is ShutdownAction.KILL:
-            reason = "no longer configured" if message.is_leaving else "cluster stop"
+        if message.is_removed_for_good or self._specs.plan.spec.shutdown_action is ShutdownAction.KILL:
+            reason = "no longer configured" if message.is_removed_for_good else "cluster stop"
             self._apply_events(StopAll(reason=reason, force=message.force))
         else:
-            self._group = release_group(self._group)
-            self._recorder.save(self._group)
+            self._agent_state = mark_agent_unsupervised(self._agent_state)
+            self._recorder.save(self._agent_state)
             self._finish_stop()
 
     def _finish_stop(self) -> None:
         self._probes.unwatch_all()
-        if are_all_stopped(self._group):
-            self._recorder.remove()
+        if are_all_members_stopped(self._agent_state):
+            self._recorder.remove_state_file()
         self.send(self.parent, ActorStopped(identity=self.identity))
         self.end()
 
     def on_exit(self) -> None:
         """Stop watching the members' processes and files, and leave the processes running."""
-        self.get_shared_part(HostStartLimiter).update_agent(self, (), waits=False)
+        self.get_shared_part(HostStartLimiter).record_agent_starts(self, (), waits=False)
         # After a crash in `_start_agent`, parts may be missing.
-        for part in (getattr(self, "_processes", None), getattr(self, "_orphans", None)):
+        for part in (getattr(self, "_processes", None), getattr(self, "_orphan_cleaner", None)):
             if part is not None:
                 part.release_all()

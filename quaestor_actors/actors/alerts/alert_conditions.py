@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.actors.messages.loads import LoadsReply
 from quaestor_actors.actors.messages.view import (
-    UNKNOWN,
+    UNKNOWN_MEMBER_STATE,
     ActorView,
     AgentView,
     ConfigurationView,
@@ -20,7 +20,7 @@ from quaestor_actors.actors.messages.view import (
     describe_error_rate,
 )
 from quaestor_actors.core.alerts.incidents import AlertCondition
-from quaestor_actors.core.hosts.membership import LEFT_REASON
+from quaestor_actors.core.hosts.membership import HOST_LEFT_REASON
 from quaestor_actors.core.hosts.selector import qualify_with_host
 from quaestor_actors.core.spec import IncidentKind
 from quaestor_actors.core.states import (
@@ -28,7 +28,7 @@ from quaestor_actors.core.states import (
     AgentPhase,
     ConfigurationOutcome,
     DisplayState,
-    HostPresence,
+    HostConnectionState,
     MemberState,
     StoreConnectionState,
 )
@@ -37,16 +37,16 @@ RECOVERY_PERIOD_S = 30.0
 """The seconds for which a member, actor or host must be healthy to count as recovered."""
 SAME_INCIDENT_WINDOW_S = 600.0
 """The seconds within which the same alert condition on two hosts counts as one incident."""
-CONFIGURATION_SUBJECT = "the changed configuration"
-ETCD_SUBJECT = "etcd"
-DATABASE_SUBJECT = "etcd's database"
+CONFIGURATION_ALERT_SUBJECT = "the changed configuration"
+ETCD_ALERT_SUBJECT = "etcd"
+ETCD_DATABASE_ALERT_SUBJECT = "etcd's database"
 
-ConditionStream = Iterator[AlertCondition | str]
+AlertConditionStream = Iterator[AlertCondition | str]
 """An iterator of alert conditions, mixed with the names of alert subjects whose state is unknown."""
 
 
 @dataclass(slots=True, kw_only=True)
-class LatestViews:
+class LatestClusterViews:
     """The latest known status of this host's members, agents and actors, and of the other hosts."""
 
     members: dict[str, MemberView] = field(default_factory=dict)
@@ -61,7 +61,7 @@ class LatestViews:
     last_ejected_at: dict[str, float] = field(default_factory=dict)
     """When each member that has not yet recovered was last seen ejected, in seconds since the epoch."""
 
-    def replace_tree(self, tree: TreeView) -> None:
+    def replace_from_snapshot(self, tree: TreeView) -> None:
         """Replace the stored views with a full snapshot of the supervision tree."""
         self.members = {each.member: each for each in tree.members}
         self.agents = {each.agent: each for each in tree.agents}
@@ -92,7 +92,7 @@ class LatestViews:
         self.last_ejected_at = recent | dict.fromkeys(self.ejected_members, at)
 
 
-def find_tree_conditions(views: LatestViews, *, host: str, at: float) -> ConditionStream:
+def find_host_alert_conditions(views: LatestClusterViews, *, host: str, at: float) -> AlertConditionStream:
     """Yield the alert conditions of the members, agents and actors of a host.
 
     Args:
@@ -116,7 +116,7 @@ def find_tree_conditions(views: LatestViews, *, host: str, at: float) -> Conditi
         # One message covers all members of an agent.
         if name in given_up or (one.job is not None and one.job.awaits_record):
             yield qualify_with_host(one.member, host)
-        elif one.job is not None and one.state != UNKNOWN:
+        elif one.job is not None and one.state != UNKNOWN_MEMBER_STATE:
             yield from _find_job_conditions(one, subject=qualify_with_host(one.member, host))
         elif one.state == MemberState.SERVING and one.member in views.last_ejected_at:
             yield _build_ejection_condition(
@@ -135,7 +135,7 @@ def find_last_failed_member(members: Iterable[MemberView]) -> MemberView | None:
     return max((one for one in members if one.failed_at), key=lambda one: one.failed_at or 0.0, default=None)
 
 
-def _find_job_conditions(one: MemberView, *, subject: str) -> ConditionStream:
+def _find_job_conditions(one: MemberView, *, subject: str) -> AlertConditionStream:
     """Yield the alert condition of a failed job, which lasts until a run succeeds."""
     if one.failed_at is not None:
         yield AlertCondition(
@@ -162,12 +162,14 @@ def _build_ejection_condition(one: MemberView | None, *, subject: str) -> AlertC
         since=one.display_since,
         reason=f"ejected{rate}: {one.ejection}",
         agent=one.agent,
-        is_delayed=True,
+        has_grace_period=True,
         member=one.member,
     )
 
 
-def _find_member_conditions(one: MemberView, agent: AgentView | None, *, subject: str, at: float) -> ConditionStream:
+def _find_member_conditions(
+    one: MemberView, agent: AgentView | None, *, subject: str, at: float
+) -> AlertConditionStream:
     def build_condition(kind: IncidentKind, since: float, reason: str) -> AlertCondition:
         is_delayed = kind is IncidentKind.UNHEALTHY
         return AlertCondition(
@@ -176,7 +178,7 @@ def _find_member_conditions(one: MemberView, agent: AgentView | None, *, subject
             since=since,
             reason=reason,
             agent=one.agent,
-            is_delayed=is_delayed,
+            has_grace_period=is_delayed,
             member=one.member,
         )
 
@@ -206,7 +208,7 @@ def _find_member_conditions(one: MemberView, agent: AgentView | None, *, subject
             yield subject
 
 
-def _find_actor_conditions(actor: ActorView, *, host: str, at: float) -> ConditionStream:
+def _find_actor_conditions(actor: ActorView, *, host: str, at: float) -> AlertConditionStream:
     if actor.name.startswith("agent/"):
         # Its members keep running, and their next supervisor reports them.
         return
@@ -221,7 +223,7 @@ def _find_actor_conditions(actor: ActorView, *, host: str, at: float) -> Conditi
                 since=actor.since,
                 reason=actor.reason,
                 agent=name,
-                is_delayed=is_delayed,
+                has_grace_period=is_delayed,
             )
         case ActorState.RUNNING if at >= actor.since + RECOVERY_PERIOD_S:
             return
@@ -237,7 +239,7 @@ def find_cluster_conditions(
     refusal: tuple[str, float] | None,
     *,
     at: float,
-) -> ConditionStream:
+) -> AlertConditionStream:
     """Yield the cluster-wide alert conditions, which several hosts may report at the same time.
 
     Args:
@@ -250,12 +252,16 @@ def find_cluster_conditions(
         case RegistryView(state=StoreConnectionState.DEGRADED | StoreConnectionState.FALLBACK):
             reason = f"{registry.store}: {registry.reason}"
             yield AlertCondition(
-                subject=ETCD_SUBJECT, kind=IncidentKind.ETCD_AWAY, since=registry.since, reason=reason, is_delayed=True
+                subject=ETCD_ALERT_SUBJECT,
+                kind=IncidentKind.ETCD_AWAY,
+                since=registry.since,
+                reason=reason,
+                has_grace_period=True,
             )
         case RegistryView(state=StoreConnectionState.FOLLOWING) if at >= registry.since + RECOVERY_PERIOD_S:
             pass
         case _:
-            yield ETCD_SUBJECT
+            yield ETCD_ALERT_SUBJECT
     yield from _find_etcd_space_conditions(registry, at=at)
     failed = configuration is not None and configuration.result in {
         ConfigurationOutcome.ROLLED_BACK,
@@ -272,45 +278,45 @@ def find_cluster_conditions(
         ConfigurationOutcome.TRIAL,
         ConfigurationOutcome.CANARY,
     }:
-        yield CONFIGURATION_SUBJECT
+        yield CONFIGURATION_ALERT_SUBJECT
 
 
-def _find_etcd_space_conditions(registry: RegistryView | None, *, at: float) -> ConditionStream:
+def _find_etcd_space_conditions(registry: RegistryView | None, *, at: float) -> AlertConditionStream:
     if registry is None or registry.size_bytes is None:
-        yield DATABASE_SUBJECT
+        yield ETCD_DATABASE_ALERT_SUBJECT
     elif registry.space_warning:
         # A compaction may free enough space.
         yield AlertCondition(
-            subject=DATABASE_SUBJECT,
+            subject=ETCD_DATABASE_ALERT_SUBJECT,
             kind=IncidentKind.ETCD_SPACE,
             since=at,
             reason=registry.space_warning,
             stage="full" if registry.has_alarm else "",
-            is_delayed=True,
+            has_grace_period=True,
         )
 
 
 def _build_config_condition(reason: str, since: float, *, stage: str, is_delayed: bool) -> AlertCondition:
     return AlertCondition(
-        subject=CONFIGURATION_SUBJECT,
+        subject=CONFIGURATION_ALERT_SUBJECT,
         kind=IncidentKind.DEPLOY_FAILED,
         since=since,
         reason=reason,
         stage=stage,
-        is_delayed=is_delayed,
+        has_grace_period=is_delayed,
     )
 
 
 def suppress_duplicate_conditions(
-    conditions: Iterable[AlertCondition | str], views: LatestViews, *, own: str, at: float
-) -> ConditionStream:
+    conditions: Iterable[AlertCondition | str], views: LatestClusterViews, *, own: str, at: float
+) -> AlertConditionStream:
     """Filter out the cluster-wide alert conditions that a host earlier in the configuration reports.
 
     Only the subject of such a condition is yielded.
     """
     elsewhere = [
         condition
-        for tree in _iter_preceding_trees(own, views.hosts)
+        for tree in _iter_earlier_host_trees(own, views.hosts)
         for condition in find_cluster_conditions(tree.registry, tree.change, None, at=at)
         if isinstance(condition, AlertCondition)
     ]
@@ -322,18 +328,18 @@ def suppress_duplicate_conditions(
         yield each.subject if isinstance(each, AlertCondition) and is_repeated else each
 
 
-def _iter_preceding_trees(own: str, hosts: Mapping[str, HostView]) -> Iterator[TreeView]:
+def _iter_earlier_host_trees(own: str, hosts: Mapping[str, HostView]) -> Iterator[TreeView]:
     """Yield the tree views of the joined hosts that come before this host in the configuration."""
     for name, host in hosts.items():
         if name == own:
             return
-        if host.state == HostPresence.JOINED and host.is_current and host.tree is not None:
+        if host.state == HostConnectionState.JOINED and host.is_current and host.tree is not None:
             yield host.tree
 
 
 def find_lost_host_conditions(
     hosts: Mapping[str, HostView], known: frozenset[str], *, own: str, at: float
-) -> ConditionStream:
+) -> AlertConditionStream:
     """Yield an alert condition for each lost host, if this host is responsible for reporting it.
 
     The first host that is up is responsible.
@@ -344,24 +350,30 @@ def find_lost_host_conditions(
         own: the name of this host.
         at: the current time, in seconds since the epoch.
     """
-    there = (name for name, host in hosts.items() if host.state in {HostPresence.HERE, HostPresence.JOINED})
+    there = (
+        name for name, host in hosts.items() if host.state in {HostConnectionState.HERE, HostConnectionState.JOINED}
+    )
     is_first = next(there, own) == own
     for name, host in hosts.items():
-        is_lost = name in known and host.state in {HostPresence.LOST, HostPresence.AWAITED}
+        is_lost = name in known and host.state in {HostConnectionState.LOST, HostConnectionState.AWAITED}
         if is_lost and is_first:
             yield AlertCondition(
                 subject=f"host {name}",
                 kind=IncidentKind.HOST_LOST,
                 since=host.since,
                 reason=f"{own} does not hear it any more",
-                is_delayed=True,
+                has_grace_period=True,
             )
-        elif is_lost or (host.state == HostPresence.JOINED and at < host.since + RECOVERY_PERIOD_S):
+        elif is_lost or (host.state == HostConnectionState.JOINED and at < host.since + RECOVERY_PERIOD_S):
             yield f"host {name}"
 
 
 def compute_expected_hosts(hosts: Mapping[str, HostView], before: frozenset[str]) -> frozenset[str]:
     """Return the hosts that should be up, because they have joined and have not left gracefully."""
-    joined = {name for name, host in hosts.items() if host.state == HostPresence.JOINED}
-    left = {name for name, host in hosts.items() if host.state == HostPresence.LOST and host.reason == LEFT_REASON}
+    joined = {name for name, host in hosts.items() if host.state == HostConnectionState.JOINED}
+    left = {
+        name
+        for name, host in hosts.items()
+        if host.state == HostConnectionState.LOST and host.reason == HOST_LEFT_REASON
+    }
     return frozenset(((before | joined) - left) & hosts.keys())

@@ -19,37 +19,42 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors import event_ring
 from quaestor_actors.actors.alerts import alert_conditions
-from quaestor_actors.actors.alerts.alert_conditions import LatestViews
+from quaestor_actors.actors.alerts.alert_conditions import LatestClusterViews
 from quaestor_actors.actors.base import ProcessActor
-from quaestor_actors.actors.event_ring import EventRing
-from quaestor_actors.actors.messages.hosts import EVERY_HOST, HostsReply, HostsRequest
+from quaestor_actors.actors.event_ring import EventRecorder
+from quaestor_actors.actors.messages.hosts import ALL_HOSTS_WILDCARD, HostsReply, HostsRequest
 from quaestor_actors.actors.messages.launcher import ClusterEnding, TreeChanged
 from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
 from quaestor_actors.actors.messages.notifier import StartNotifier
-from quaestor_actors.actors.messages.status import FollowTree, StatusReply, StatusRequest
+from quaestor_actors.actors.messages.status import StatusReply, StatusRequest, SubscribeToTree
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
 from quaestor_actors.adapters.alerts.outcome import DeliveryOutcome
-from quaestor_actors.adapters.alerts.sender_process import ATTEMPT_TIMEOUT_S, DeliveryAttempt
+from quaestor_actors.adapters.alerts.sender_process import DELIVERY_ATTEMPT_TIMEOUT_S, DeliveryAttempt
 from quaestor_actors.adapters.output.member_output import build_log_path, read_log_excerpt
 from quaestor_actors.adapters.records import alert_file, kept_secrets, refused_configuration
 from quaestor_actors.core.alerts import delivery, incidents
 from quaestor_actors.core.alerts.delivery import NotificationOutbox, PendingNotification
 from quaestor_actors.core.alerts.incidents import AlertCondition, ConditionsObserved, IncidentState, SendAlert
-from quaestor_actors.core.alerts.message import OUTPUT_CHARACTERS, OUTPUT_LINES, WHOLE_CLUSTER, build_message
+from quaestor_actors.core.alerts.message import (
+    MAX_OUTPUT_CHARACTERS,
+    MAX_OUTPUT_LINES,
+    WHOLE_CLUSTER_SUBJECT,
+    build_message,
+)
 from quaestor_actors.core.diagnosis.problems import check_certificate_expiry
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.secrets.masking import prepare_masker
 from quaestor_actors.core.spec import IncidentKind, ReceiverSpec
 from quaestor_actors.errors import OperationError
-from quaestor_actors.util.certificate_times import read_validity
+from quaestor_actors.util.certificate_times import read_validity_period
 
-RING_NAME = "notifier.events"
-CHECK_INTERVAL_S = 5.0
+EVENT_LOG_FILE_NAME = "notifier.events"
+CONDITION_POLL_INTERVAL_S = 5.0
 """The seconds between two polls of the alert sources that send no updates.
 
 These are other hosts, balancers, refused configuration files and the clock.
 """
-FAST_CHECK_INTERVAL_S = 1.0
+PENDING_ALERT_POLL_INTERVAL_S = 1.0
 """The seconds between two polls while an alert condition is waiting to be reported."""
 CERTIFICATE_CHECK_INTERVAL_S = 3600.0
 FINAL_SEND_TIMEOUT_S = 10.0
@@ -73,14 +78,14 @@ class NotifierActor(ProcessActor):
     """
 
     _start_message: StartNotifier
-    _ring: EventRing
+    _event_recorder: EventRecorder
 
     def __init__(self) -> None:
         """Create the actor without receivers; StartNotifier lists them."""
         super().__init__()
         self._receivers: dict[str, ReceiverState] = {}
-        self._views = LatestViews()
-        self._has_snapshot = False
+        self._views = LatestClusterViews()
+        self._has_tree_snapshot = False
         """Whether a full snapshot of the supervision tree has been received."""
         self._expected_hosts: frozenset[str] = frozenset()
         """The names of the hosts that are expected to be up."""
@@ -88,7 +93,7 @@ class NotifierActor(ProcessActor):
         self._next_certificate_check_at = 0.0
         """The monotonic time of the next check of the certificates."""
         self._saved_state = alert_file.SavedAlerts()
-        self._is_writable = True
+        self._is_state_file_writable = True
         self._is_cluster_ending = False
         """Whether the cluster is stopping, in which case stopped members cause no alerts."""
         self._has_cluster_failed = False
@@ -113,22 +118,22 @@ class NotifierActor(ProcessActor):
         match key.split(maxsplit=1):
             case ["check"]:
                 self._request_host_states()
-                self._check_conditions()
+                self._check_alert_conditions()
             case ["loads"]:
-                self._request_loads()
+                self._request_ejected_members()
             case [event_ring.WAKE_KEY]:
-                self._ring.write(())
+                self._event_recorder.write(())
             case ["send"]:
                 self._send_due_notifications()
             case ["late", name]:
                 self._finish_send_process(self._receivers[name])
             case _:
-                self._end()
+                self._finish_stop()
 
     def _start_notifier(self, start: StartNotifier, sender: ActorAddress) -> None:
         self.begin(start.identity, sender)
         self._start_message = start
-        self._ring = EventRing(self, start.log_directory / RING_NAME)
+        self._event_recorder = EventRecorder(self, start.log_directory / EVENT_LOG_FILE_NAME)
         try:
             self._saved_state = alert_file.load_alerts(start.log_directory)
         except OperationError as error:
@@ -143,11 +148,12 @@ class NotifierActor(ProcessActor):
                 spec=spec,
                 state=IncidentState(incidents=known, restored_at=now),
                 outbox=NotificationOutbox(
-                    notifications=notifications, last_number=max((each.number for each in notifications), default=0)
+                    notifications=notifications,
+                    last_sequence_number=max((each.sequence_number for each in notifications), default=0),
                 ),
             )
         self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
-        self.send(sender, FollowTree(name=self.identity.name))
+        self.send(sender, SubscribeToTree(name=self.identity.name))
         self._send_due_notifications()
 
     # Alert conditions
@@ -158,10 +164,10 @@ class NotifierActor(ProcessActor):
             return
         match update:
             case StatusReply(tree=tree):
-                self._views.replace_tree(tree)
-                self._has_snapshot = True
+                self._views.replace_from_snapshot(tree)
+                self._has_tree_snapshot = True
                 self._request_host_states()
-                self._request_loads()
+                self._request_ejected_members()
             case LoadsReply():
                 self._views.update_ejections(update, at=self.env.wall_clock())
             case HostsReply(hosts=hosts):
@@ -171,34 +177,34 @@ class NotifierActor(ProcessActor):
                 self._views.apply_change(update)
                 if configuration is not None:
                     # Nobody reports the agents and actors that a new configuration has removed.
-                    self.send(self.parent, FollowTree(name=self.identity.name))
-        self._check_conditions()
+                    self.send(self.parent, SubscribeToTree(name=self.identity.name))
+        self._check_alert_conditions()
 
     def _request_host_states(self) -> None:
         if not self._start_message.host:
             return
         at = self.env.wall_clock()
         has_shared = any(isinstance(each, AlertCondition) for each in self._find_cluster_conditions(at))
-        asks = ((EVERY_HOST, StatusRequest(request_id="")),) if has_shared else ()
+        asks = ((ALL_HOSTS_WILDCARD, StatusRequest(request_id="")),) if has_shared else ()
         self.send(self.parent, HostsRequest(request_id="", asks=asks))
 
-    def _request_loads(self) -> None:
+    def _request_ejected_members(self) -> None:
         """Ask the balancers, through the root, which members are ejected.
 
         The balancer that knows may be on another host, which sends no updates.
         """
         if not self._is_cluster_ending:
             self.send(self.parent, LoadsRequest(request_id=""))
-            self.wake_at("loads", self.env.clock() + CHECK_INTERVAL_S)
+            self.wake_at("loads", self.env.clock() + CONDITION_POLL_INTERVAL_S)
 
-    def _check_conditions(self) -> None:
+    def _check_alert_conditions(self) -> None:
         """Collect the current alert conditions, and notify the receivers of new and resolved incidents."""
-        if self._is_cluster_ending or not self._has_snapshot:
+        if self._is_cluster_ending or not self._has_tree_snapshot:
             return
         at, host = self.env.wall_clock(), self._start_message.host
         self._expected_hosts = alert_conditions.compute_expected_hosts(self._views.hosts, self._expected_hosts)
         found = [
-            *alert_conditions.find_tree_conditions(self._views, host=host, at=at),
+            *alert_conditions.find_host_alert_conditions(self._views, host=host, at=at),
             *alert_conditions.suppress_duplicate_conditions(
                 self._find_cluster_conditions(at), self._views, own=host, at=at
             ),
@@ -209,24 +215,28 @@ class NotifierActor(ProcessActor):
             ConditionsObserved(
                 conditions=tuple(each for each in found if isinstance(each, AlertCondition)),
                 uncertain_subjects=frozenset(each for each in found if isinstance(each, str)),
-                at=at,
+                observed_at=at,
             )
         )
         is_soon = any(receiver.state.pending_alerts for receiver in self._receivers.values())
-        self.wake_at("check", self.env.clock() + (FAST_CHECK_INTERVAL_S if is_soon else CHECK_INTERVAL_S))
-
-    def _find_cluster_conditions(self, at: float) -> alert_conditions.ConditionStream:
-        views = self._views
-        return alert_conditions.find_cluster_conditions(
-            views.registry, views.configuration, self._read_config_refusal(), at=at
+        self.wake_at(
+            "check", self.env.clock() + (PENDING_ALERT_POLL_INTERVAL_S if is_soon else CONDITION_POLL_INTERVAL_S)
         )
 
-    def _read_config_refusal(self) -> tuple[str, float] | None:
+    def _find_cluster_conditions(self, at: float) -> alert_conditions.AlertConditionStream:
+        views = self._views
+        return alert_conditions.find_cluster_conditions(
+            views.registry, views.configuration, self._read_config_rejection(), at=at
+        )
+
+    def _read_config_rejection(self) -> tuple[str, float] | None:
         """Return why and since when the launcher refuses the configuration files, or None if it accepts them."""
-        lines = refused_configuration.read_refusal(self._start_message.directory)
+        lines = refused_configuration.read_configuration_refusal(self._start_message.directory)
         if not lines:
             return None
-        return lines[0], (self._start_message.directory / refused_configuration.REFUSAL_FILE_NAME).stat().st_mtime
+        return lines[0], (
+            self._start_message.directory / refused_configuration.REFUSED_CONFIG_FILE_NAME
+        ).stat().st_mtime
 
     def _list_expiring_certificates(self, at: float) -> tuple[AlertCondition, ...]:
         now = self.env.clock()
@@ -237,7 +247,7 @@ class NotifierActor(ProcessActor):
 
     def _check_certificates(self, at: float) -> Iterator[AlertCondition]:
         for chain, key in self._start_message.certificates:
-            times = read_validity(chain, key)
+            times = read_validity_period(chain, key)
             if times is None:
                 continue
             finding = check_certificate_expiry(*times, now=datetime.fromtimestamp(at, UTC), file=chain)
@@ -257,7 +267,7 @@ class NotifierActor(ProcessActor):
             at = self.env.wall_clock()
             last = alert_conditions.find_last_failed_member(self._views.members.values())
             condition = AlertCondition(
-                subject=WHOLE_CLUSTER,
+                subject=WHOLE_CLUSTER_SUBJECT,
                 kind=IncidentKind.GIVEN_UP,
                 since=at,
                 reason=ending.reason,
@@ -265,7 +275,12 @@ class NotifierActor(ProcessActor):
             )
             known = {each for one in self._receivers.values() for it in one.state.incidents for each in it.subjects}
             self._notify_receivers(
-                ConditionsObserved(conditions=(condition,), uncertain_subjects=frozenset(known), at=at, is_last=True)
+                ConditionsObserved(
+                    conditions=(condition,),
+                    uncertain_subjects=frozenset(known),
+                    observed_at=at,
+                    is_cluster_stopping=True,
+                )
             )
 
     # Messages
@@ -280,9 +295,9 @@ class NotifierActor(ProcessActor):
                     cluster=self.identity.cluster,
                     host=self._start_message.host or platform.node(),
                     output=self._read_member_output(announcement),
-                    at=observation.at,
+                    at=observation.observed_at,
                 )
-                receiver.outbox = delivery.enqueue_message(receiver.outbox, message, at=observation.at)
+                receiver.outbox = delivery.enqueue_message(receiver.outbox, message, at=observation.observed_at)
         self._save_state()
         self._send_due_notifications()
 
@@ -294,7 +309,7 @@ class NotifierActor(ProcessActor):
         path = build_log_path(self._start_message.log_directory, member)
         mask = prepare_masker(kept_secrets.read_secret_values(self._start_message.directory)).mask
         words = read_log_excerpt(
-            path, since=0, count=OUTPUT_LINES, max_chars=OUTPUT_CHARACTERS, separator="\n", mask=mask
+            path, since=0, count=MAX_OUTPUT_LINES, max_chars=MAX_OUTPUT_CHARACTERS, separator="\n", mask=mask
         )
         return tuple(words.splitlines())
 
@@ -309,13 +324,13 @@ class NotifierActor(ProcessActor):
         try:
             alert_file.save_alerts(self._start_message.log_directory, remembered)
         except OSError as error:
-            if self._is_writable:
-                self._is_writable = False
+            if self._is_state_file_writable:
+                self._is_state_file_writable = False
                 self.log.error(  # noqa: TRY400 - a full disk is no bug
                     "cannot write %s: %s; messages are still sent", alert_file.ALERT_FILE_NAME, error.strerror or error
                 )
         else:
-            self._saved_state, self._is_writable = remembered, True
+            self._saved_state, self._is_state_file_writable = remembered, True
 
     def _send_due_notifications(self) -> None:
         now = self.env.clock()
@@ -328,13 +343,13 @@ class NotifierActor(ProcessActor):
     def _start_send_process(self, receiver: ReceiverState, notification: PendingNotification) -> None:
         receiver.outbox = delivery.mark_in_flight(receiver.outbox, notification)
         try:
-            receiver.send_process = self.env.make(DeliveryAttempt, receiver.spec, notification.message)
+            receiver.send_process = self.env.create_adapter(DeliveryAttempt, receiver.spec, notification.message)
         except OSError as error:
             # The machine may have no memory or no process left, which is no reason to be silent later.
             self._apply_send_outcome(receiver, DeliveryOutcome(problem=f"no process can be started: {error.strerror}"))
         else:
             self.watch(receiver.send_process.pidfd, partial(self._finish_send_process, receiver))
-            self.wake_at(f"late {receiver.spec.name}", self.env.clock() + ATTEMPT_TIMEOUT_S)
+            self.wake_at(f"late {receiver.spec.name}", self.env.clock() + DELIVERY_ATTEMPT_TIMEOUT_S)
 
     def _finish_send_process(self, receiver: ReceiverState) -> None:
         if receiver.send_process is None:
@@ -351,11 +366,11 @@ class NotifierActor(ProcessActor):
     def _apply_send_outcome(self, receiver: ReceiverState, outcome: DeliveryOutcome) -> None:
         """Record whether the notification that was being sent to a receiver was delivered or failed."""
         notification = next(
-            each for each in receiver.outbox.notifications if each.number == receiver.outbox.in_flight_number
+            each for each in receiver.outbox.notifications if each.sequence_number == receiver.outbox.in_flight_number
         )
         if outcome.problem:
             now, at = self.env.clock(), self.env.wall_clock()
-            receiver.outbox, is_kept = delivery.record_failure(
+            receiver.outbox, is_kept = delivery.record_delivery_failure(
                 receiver.outbox, outcome.problem, now, at=at, wait_s=outcome.wait_s
             )
             if notification.tries == 0 or not is_kept:
@@ -371,9 +386,14 @@ class NotifierActor(ProcessActor):
         reason = f"to {receiver.spec.name}: {notification.message.summary}{f': {detail}' if detail else ''}"
         (self.log.warning if what == "not sent" else self.log.info)("%s %s", what, reason)
         event = Event(
-            at=self._ring.now, kind=EventKind.ACTOR, subject=self.identity.name, before=None, after=what, reason=reason
+            at=self._event_recorder.now,
+            kind=EventKind.ACTOR,
+            subject=self.identity.name,
+            before=None,
+            after=what,
+            reason=reason,
         )
-        self._ring.write([event])
+        self._event_recorder.write([event])
 
     # Stopping
 
@@ -388,9 +408,9 @@ class NotifierActor(ProcessActor):
         if self._has_cluster_failed:
             self._send_due_notifications()
         if all(receiver.send_process is None for receiver in self._receivers.values()):
-            self._end()
+            self._finish_stop()
 
-    def _end(self) -> None:
+    def _finish_stop(self) -> None:
         for receiver in self._receivers.values():
             if receiver.send_process is not None:
                 self.unwatch(receiver.send_process.pidfd)

@@ -22,7 +22,7 @@ from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest
 from quaestor_actors.actors.messages.operator import XdsClientsReply
 from quaestor_actors.actors.messages.registry import RegistryChanged
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
-from quaestor_actors.actors.messages.view import LoadView, LocationView
+from quaestor_actors.actors.messages.view import LoadView, LocationUpdateView
 from quaestor_actors.adapters.balancing.balancer import BalancerNotice, BalancerServer, BalancerServing, LocationStatus
 from quaestor_actors.adapters.machine.mailbox import Mailbox
 from quaestor_actors.core.balancing.live_view import LocationOffered, LocationWithheld
@@ -40,7 +40,7 @@ DRAIN_GRACE_S = 1.0
 They need milliseconds.
 """
 
-UPDATE_INTERVAL_S = 0.1
+LOCATION_REPORT_INTERVAL_S = 0.1
 """The minimum seconds between two messages that report changed locations to the root.
 
 When thousands of locations change at the same time, one message for each would burden three processes.
@@ -60,16 +60,16 @@ class BalancerActor(ProcessActor):
     """
 
     _balancer: BalancerServer
-    _xds: XdsClientReporter | None = None
+    _xds_reporter: XdsClientReporter | None = None
     """The reporter of the xDS clients, or None if the balancer does not serve xDS."""
 
     def __init__(self) -> None:
         """Create the actor, which stays idle until `StartBalancer` brings its specification."""
         super().__init__()
-        self._notices: Mailbox[BalancerNotice | BaseException] = self.env.make(Mailbox)
-        self._change_parts: list[RegistryChanged] = []
+        self._server_notices: Mailbox[BalancerNotice | BaseException] = self.env.create_adapter(Mailbox)
+        self._partial_registry_changes: list[RegistryChanged] = []
         self._address = ""
-        self._is_first_frontend = True
+        self._is_first_balancer = True
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
         """Handle messages of the root, changes of the registry, and requests of operators."""
@@ -77,7 +77,7 @@ class BalancerActor(ProcessActor):
             case StartBalancer():
                 self._start(message, sender)
             case RegistryChanged():
-                self._apply_change(message)
+                self._apply_registry_change(message)
             case ListLoads():
                 self.send(message.reply_to, LoadsReply(request_id=message.request_id, loads=self._list_loads(message)))
             case ListXdsClients():
@@ -98,28 +98,28 @@ class BalancerActor(ProcessActor):
         """Resume reporting changed locations to the root once the report interval has passed."""
         if key != "news":
             raise ValueError(f"unknown wake-up: {key}")
-        self.watch(self._notices.fd, self._send_notices)
+        self.watch(self._server_notices.fd, self._report_location_changes)
 
     def _start(self, message: StartBalancer, sender: ActorAddress) -> None:
         self.begin(message.identity, sender)
-        self.watch(self._notices.fd, self._send_notices)
+        self.watch(self._server_notices.fd, self._report_location_changes)
         self._raise_file_limit()
         sys.setswitchinterval(THREAD_SWITCH_INTERVAL_S)
-        self._is_first_frontend = message.number == 1
-        self._balancer = self.env.make(
+        self._is_first_balancer = message.frontend_number == 1
+        self._balancer = self.env.create_adapter(
             BalancerServer,
             message.spec,
-            number=message.number,
+            number=message.frontend_number,
             directory=message.directory,
-            on_notice=self._on_notice,
-            on_crash=self._notices.post,
+            on_notice=self._on_server_notice,
+            on_crash=self._server_notices.post,
         )
         port = self._balancer.start()
         self._address = join_address(message.spec.host_name, port)
         if message.spec.xds is not None:
             from quaestor_actors.actors.balancer.xds_clients import XdsClientReporter  # noqa: PLC0415 - most balancers do without it
 
-            self._xds = XdsClientReporter(self._balancer)
+            self._xds_reporter = XdsClientReporter(self._balancer)
         self.send(sender, BalancerChanged(address=self._address))
         self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
 
@@ -134,16 +134,16 @@ class BalancerActor(ProcessActor):
         except (OSError, ValueError) as error:
             self.log.warning("cannot raise the limit of open files: %s", error)
 
-    def _apply_change(self, change: RegistryChanged) -> None:
-        self._change_parts.append(change)
+    def _apply_registry_change(self, change: RegistryChanged) -> None:
+        self._partial_registry_changes.append(change)
         if change.has_more_parts:
             return
-        parts, self._change_parts = self._change_parts, []
-        added = [registration for part in parts for registration in part.added]
+        parts, self._partial_registry_changes = self._partial_registry_changes, []
+        added = [registration for part in parts for registration in part.added_registrations]
         if parts[0].is_snapshot:
             self._balancer.set_registrations(added)
         else:
-            self._balancer.change_registrations(added=added, removed=parts[0].removed)
+            self._balancer.change_registrations(added=added, removed=parts[0].removed_locations)
 
     def _list_loads(self, request: ListLoads) -> tuple[LoadView, ...]:
         locations = self._balancer.build_status().locations
@@ -155,17 +155,19 @@ class BalancerActor(ProcessActor):
 
         The last balancer replies.
         """
-        if self._xds is not None:
-            request = self._xds.add_clients_to_request(request)
+        if self._xds_reporter is not None:
+            request = self._xds_reporter.add_clients_to_request(request)
         if request.remaining_frontends:
             self.send(
                 request.remaining_frontends[0], replace(request, remaining_frontends=request.remaining_frontends[1:])
             )
         else:
-            reply = XdsClientsReply(request_id=request.request_id, clients=request.clients, left_out=request.left_out)
+            reply = XdsClientsReply(
+                request_id=request.request_id, clients=request.clients, left_out=request.omitted_client_count
+            )
             self.send(request.reply_to, reply)
 
-    def _on_notice(self, notice: BalancerNotice) -> None:
+    def _on_server_notice(self, notice: BalancerNotice) -> None:
         """Queue a notice from the balancer's server for the actor.
 
         This runs on the server's thread.
@@ -176,14 +178,14 @@ class BalancerActor(ProcessActor):
             # afterwards.
             gc.collect()
             gc.freeze()
-        self._notices.post(notice)
+        self._server_notices.post(notice)
 
-    def _send_notices(self) -> None:
-        self.unwatch(self._notices.fd)
-        self.wake_at("news", self.env.clock() + UPDATE_INTERVAL_S)
-        updates: list[LocationView] = []
+    def _report_location_changes(self) -> None:
+        self.unwatch(self._server_notices.fd)
+        self.wake_at("news", self.env.clock() + LOCATION_REPORT_INTERVAL_S)
+        updates: list[LocationUpdateView] = []
         rejected: list[XdsRejected] = []
-        for notice in self._notices.drain():
+        for notice in self._server_notices.drain():
             match notice:
                 case BaseException():
                     raise notice
@@ -204,9 +206,9 @@ class BalancerActor(ProcessActor):
                 case _:
                     rejected.append(notice)
         # All frontends see the same locations, so only the first one reports them. Each has clients of its own.
-        updates = updates if self._is_first_frontend else []
-        if self._xds is not None and rejected:
-            updates += self._xds.collect_new_rejections(rejected, self.env.clock())
+        updates = updates if self._is_first_balancer else []
+        if self._xds_reporter is not None and rejected:
+            updates += self._xds_reporter.collect_new_rejections(rejected, self.env.clock())
         if updates:
             self.send(self.parent, BalancerChanged(address=self._address, locations=tuple(updates)))
 
@@ -226,7 +228,7 @@ def _build_load_view(status: LocationStatus, to_epoch: Callable[[float], float])
         started_requests=None if report is None else report.started_requests,
         weight=None if status.weight is None else status.weight * status.share,
         counts_failures=status.counts_failures,
-        calls=(("", total.ended, total.failed),) if total.ended else (),
+        calls=(("", total.ended, total.failed_calls),) if total.ended else (),
         error_rate=status.errors.error_rate,
         recent_calls=status.errors.recent_calls.ended,
         ejected_at=None if ejection is None else to_epoch(ejection.since),
@@ -234,6 +236,6 @@ def _build_load_view(status: LocationStatus, to_epoch: Callable[[float], float])
     )
 
 
-def _build_location_view(registration: Registration, state: str, detail: str) -> LocationView:
+def _build_location_view(registration: Registration, state: str, detail: str) -> LocationUpdateView:
     location = registration.location
-    return LocationView(service=location.service_name, address=location.address, state=state, detail=detail)
+    return LocationUpdateView(service=location.service_name, address=location.address, state=state, detail=detail)

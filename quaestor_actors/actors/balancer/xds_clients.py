@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from quaestor_actors.actors.messages.balancer import ListXdsClients
-from quaestor_actors.actors.messages.view import LocationView, RejectionView, XdsClientView
+from quaestor_actors.actors.messages.view import LocationUpdateView, RejectionView, XdsClientView
 from quaestor_actors.adapters.balancing.balancer import BalancerServer
 from quaestor_actors.adapters.connections.server_connection import to_printable_line
 from quaestor_actors.core.states import LocationEventState
@@ -20,7 +20,7 @@ from quaestor_actors.core.xds.names import build_resource_name
 from quaestor_actors.core.xds.new_rejections import KnownRejections, NewRejection, select_new_rejections
 from quaestor_actors.core.xds.stream import WILDCARD
 
-MAX_REASON_CHARS = 1000
+MAX_REJECTION_REASON_CHARS = 1000
 """The maximum length of the reason that an xDS client gives for rejecting a resource.
 
 It is large, because gRPC's validation errors name each wrong field.
@@ -42,14 +42,14 @@ class XdsClientReporter:
         self._balancer = balancer
         self._known_rejections = KnownRejections()
 
-    def collect_new_rejections(self, rejections: Iterable[XdsRejected], now: float) -> list[LocationView]:
+    def collect_new_rejections(self, rejections: Iterable[XdsRejected], now: float) -> list[LocationUpdateView]:
         """Return the resource rejections by xDS clients that have not been reported to the root yet."""
         self._known_rejections, found = select_new_rejections(self._known_rejections, rejections, now)
         return [_build_rejection_update(each) for each in found]
 
     def add_clients_to_request(self, request: ListXdsClients) -> ListXdsClients:
         """Return a copy of a list request with this balancer's xDS clients added, up to the size limit."""
-        wanted = set(request.about)
+        wanted = set(request.service_filter)
         if wanted:
             locations = [each.registration.location for each in self._balancer.build_status().locations]
             wanted |= {
@@ -62,7 +62,9 @@ class XdsClientReporter:
         ]
         found = sorted((*request.clients, *own), key=lambda one: (not one.rejections, one.connected_s))
         included = tuple(_select_clients_that_fit(found))
-        return replace(request, clients=included, left_out=request.left_out + len(found) - len(included))
+        return replace(
+            request, clients=included, omitted_client_count=request.omitted_client_count + len(found) - len(included)
+        )
 
 
 def _build_client_view(client: XdsClient) -> XdsClientView:
@@ -83,7 +85,7 @@ def _build_client_view(client: XdsClient) -> XdsClientView:
 
 
 def _build_rejection_view(rejection: Rejection) -> RejectionView:
-    reason = to_printable_line(rejection.reason, max_length=MAX_REASON_CHARS)
+    reason = to_printable_line(rejection.reason, max_length=MAX_REJECTION_REASON_CHARS)
     return RejectionView(kind=rejection.kind, resource=_shorten_to_line(rejection.resource), reason=reason)
 
 
@@ -105,7 +107,7 @@ def _select_clients_that_fit(clients: Iterable[XdsClientView]) -> Iterator[XdsCl
             yield one
 
 
-def _build_rejection_update(update: NewRejection) -> LocationView:
+def _build_rejection_update(update: NewRejection) -> LocationUpdateView:
     client, rejection = _build_client_view(update.client), _build_rejection_view(update.rejection)
     node = f"node {client.node_id}, " if client.node_id else ""
     others = (
@@ -113,7 +115,7 @@ def _build_rejection_update(update: NewRejection) -> LocationView:
         if update.other_client_count
         else ""
     )
-    return LocationView(
+    return LocationUpdateView(
         service=rejection.resource or "xDS",
         address=f"client {client.address}",
         state=LocationEventState.REJECTED.value,

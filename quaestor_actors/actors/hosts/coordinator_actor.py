@@ -21,23 +21,23 @@ from quaestor_actors.adapters.etcd.store_thread import StoreThread
 from quaestor_actors.adapters.machine.mailbox import Mailbox
 from quaestor_actors.adapters.machine.timer import Timer
 from quaestor_actors.adapters.members import fencing_watchdog
-from quaestor_actors.adapters.members.floating_processes import FloatingProcesses
+from quaestor_actors.adapters.members.floating_processes import FloatingMemberKiller
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.adapters.records.takeovers import may_adopt_lease
-from quaestor_actors.adapters.records.term_file import SavedTerm, TermFile
+from quaestor_actors.adapters.records.term_file import LeaseTermFile, SavedLeaseTerm
 from quaestor_actors.core.hosts import cluster_keys, coordination
-from quaestor_actors.core.hosts.coordination import CoordinationRules, CoordinationState, Event, KillSlots
+from quaestor_actors.core.hosts.coordination import CoordinationRules, CoordinationState, Event, KillFloatingMembers
 from quaestor_actors.core.hosts.grants import (
-    Grant,
+    FloatingMemberGrant,
     HostLeaving,
     JobRecord,
     JobRecordsStored,
-    RunningSlotsChanged,
+    RunningMembersChanged,
     StepAnswer,
-    StepsAnswered,
+    StepAnswersReceived,
 )
 from quaestor_actors.core.spec import Slot
-from quaestor_actors.core.store_requests import ClockAdvanced, compute_refresh_interval_s
+from quaestor_actors.core.store_requests import ClockAdvanced, compute_lease_renewal_interval_s
 
 LEAVE_TIMEOUT_S = 2.5
 """The seconds that a stopping coordinator has to release its claims on floating members in etcd.
@@ -54,23 +54,23 @@ class CoordinatorActor(ProcessActor):
 
     _rules: CoordinationRules
     _state: CoordinationState
-    _term_file: TermFile
-    _processes: FloatingProcesses
+    _term_file: LeaseTermFile
+    _processes: FloatingMemberKiller
     _store_thread: StoreThread
 
     def __init__(self) -> None:
         """Create the actor without state; StartCoordinator brings the settings."""
         super().__init__()
-        self._store_events: Mailbox[Event | BaseException] = self.env.make(Mailbox)
+        self._store_events: Mailbox[Event | BaseException] = self.env.create_adapter(Mailbox)
         # Unlike the actor's own timer, this one also counts the time for which the machine sleeps.
-        self._deadline_timer = self.env.make(Timer, clock=time.CLOCK_BOOTTIME)
-        self._saved_term: SavedTerm | None = None
+        self._deadline_timer = self.env.create_adapter(Timer, clock=time.CLOCK_BOOTTIME)
+        self._saved_term: SavedLeaseTerm | None = None
         self._is_term_saved = True
         self._watchdog: WatchedProcess | None = None
         self._reported_view: CoordinationView | None = None
         self._job_records: dict[Slot, JobRecord] = {}
         """The histories of floating jobs that were last sent to the root, by member slot."""
-        self._step_answers: dict[Slot, StepAnswer] = {}
+        self._one_off_step_answers: dict[Slot, StepAnswer] = {}
         """The decisions on floating one-off steps that were last sent to the root, by member slot."""
         self._is_stopping = False
 
@@ -82,7 +82,7 @@ class CoordinatorActor(ProcessActor):
             case ConfigureCoordinator():
                 self._rules = replace(self._rules, floating_agents=message.floating_agents)
                 self._apply_event(ClockAdvanced())
-            case RunningSlotsChanged() | HostLeaving():
+            case RunningMembersChanged() | HostLeaving():
                 self._apply_event(message)
             case StopActor():
                 self._stop(message)
@@ -91,42 +91,42 @@ class CoordinatorActor(ProcessActor):
 
     def on_wake(self, _key: str) -> None:
         """Finish stopping when etcd has not confirmed the host's departure in time."""
-        self._end()
+        self._finish_stop()
 
     def _start(self, message: StartCoordinator, sender: ActorAddress) -> None:
         self.begin(message.identity, sender)
-        self._rules = _build_rules(message)
-        self._term_file = TermFile(message.directory)
+        self._rules = _build_coordination_rules(message)
+        self._term_file = LeaseTermFile(message.directory)
         self._directory = message.directory
-        self._processes = self.env.make(FloatingProcesses, message.directory)
+        self._processes = self.env.create_adapter(FloatingMemberKiller, message.directory)
         before = self._saved_term = self._term_file.load()
         term, granted = (None, {}) if before is None else (before.term, dict(before.tokens_by_slot))
         now, takeovers = self.env.boot_clock(), message.directory / "coordinator.takeovers"
         if term is not None and not may_adopt_lease(takeovers, now=now, ttl_s=self._rules.ttl_s):
             term = None
-        self._state = coordination.create_state(now=now, term=term, granted_tokens=granted)
-        self._store_thread = self._make_store_thread(message)
+        self._state = coordination.create_coordination_state(now=now, term=term, granted_tokens=granted)
+        self._store_thread = self._create_etcd_thread(message)
         self._store_thread.start()
         self.watch(self._store_events.fd, self._handle_store_events)
         self.watch(self._deadline_timer.fd, self._handle_deadline)
         self._apply_event(ClockAdvanced())
         self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
 
-    def _make_store_thread(self, message: StartCoordinator) -> StoreThread:
+    def _create_etcd_thread(self, message: StartCoordinator) -> StoreThread:
         # Imported only where it is needed, because it takes 4 MB.
         from quaestor_actors.adapters.etcd.store import EtcdStore  # noqa: PLC0415
 
         prefix = cluster_keys.build_cluster_prefix(self._rules.cluster)
-        store = self.env.make(
+        store = self.env.create_adapter(
             EtcdStore,
             message.store,
             environ=os.environ,
             log=self.log,
             # An etcd that has not answered when the next request is due counts as hanging; the next endpoint is better.
-            keep_alive_timeout_s=self._rules.refresh_s,
+            keep_alive_timeout_s=self._rules.refresh_interval_s,
             readable_key=prefix,
         )
-        return self.env.make(
+        return self.env.create_adapter(
             StoreThread,
             [store],
             prefix=prefix,
@@ -153,29 +153,29 @@ class CoordinatorActor(ProcessActor):
         self._save_term()
         for effect in effects:
             match effect:
-                case Grant():
+                case FloatingMemberGrant():
                     self.send(self.parent, effect)
-                case KillSlots():
-                    self._kill_slots(effect)
+                case KillFloatingMembers():
+                    self._kill_floating_members(effect)
                 case _:
                     self._store_thread.perform(effect)
         self._deadline_timer.set(coordination.find_next_deadline(self._state, now, self._rules))
-        self._forward_records_to_root()
+        self._forward_etcd_state_to_root()
         self._report_status()
-        if self._is_stopping and self._has_left():
-            self._end()
+        if self._is_stopping and self._can_finish_stop():
+            self._finish_stop()
 
-    def _forward_records_to_root(self) -> None:
-        records = coordination.read_stored_records(self._state, self._rules)
+    def _forward_etcd_state_to_root(self) -> None:
+        records = coordination.read_stored_job_records(self._state, self._rules)
         if records is not None and records != self._job_records:
             self._job_records = records
             self.send(self.parent, JobRecordsStored(records=records))
-        answers = coordination.answer_steps(self._state, self._rules)
-        if answers is not None and answers != self._step_answers:
-            self._step_answers = answers
-            self.send(self.parent, StepsAnswered(answers=answers))
+        answers = coordination.answer_one_off_step_requests(self._state, self._rules)
+        if answers is not None and answers != self._one_off_step_answers:
+            self._one_off_step_answers = answers
+            self.send(self.parent, StepAnswersReceived(answers=answers))
 
-    def _kill_slots(self, effect: KillSlots) -> None:
+    def _kill_floating_members(self, effect: KillFloatingMembers) -> None:
         ended = self._processes.kill_members({slot.agent for slot in effect.slots}, effect.slots.__contains__)
         for process, slot in ended.items():
             self.log.warning("%s/%d (pid %d) is killed: %s", slot.agent, slot.number, process.pid, effect.reason)
@@ -183,22 +183,22 @@ class CoordinatorActor(ProcessActor):
     # The term file
 
     def _save_term(self) -> None:
-        term = SavedTerm(
-            term=self._state.term,
-            margin_s=self._rules.margin_s,
+        term = SavedLeaseTerm(
+            term=self._state.lease_term,
+            kill_margin_s=self._rules.margin_s,
             agents=self._collect_floating_agents(),
-            tokens_by_slot=self._state.granted_tokens,
+            tokens_by_slot=self._state.token_by_granted_member,
         )
-        if self._saved_term is not None and self._state.running_slots is None:
+        if self._saved_term is not None and self._state.running_members is None:
             # Members of the previous coordinator's agents may still run.
             term = replace(term, agents=term.agents | self._saved_term.agents)
         if term != self._saved_term:
             self._saved_term = term
             self._write_term(term)
         if term.agents and term.term is not None and self._watchdog is None:
-            self._monitor_watchdog(self.env.make(fencing_watchdog.ensure_watchdog, self._directory))
+            self._monitor_watchdog(self.env.create_adapter(fencing_watchdog.ensure_watchdog, self._directory))
 
-    def _write_term(self, term: SavedTerm) -> None:
+    def _write_term(self, term: SavedLeaseTerm) -> None:
         try:
             self._term_file.save(term)
             self._is_term_saved = True
@@ -210,7 +210,7 @@ class CoordinatorActor(ProcessActor):
             self._is_term_saved = False
 
     def _collect_floating_agents(self) -> frozenset[str]:
-        slots = frozenset(self._state.granted_tokens) | (self._state.running_slots or frozenset())
+        slots = frozenset(self._state.token_by_granted_member) | (self._state.running_members or frozenset())
         return frozenset(each.agent for each in self._rules.floating_agents) | {slot.agent for slot in slots}
 
     def _monitor_watchdog(self, started: WatchedProcess) -> None:
@@ -230,7 +230,7 @@ class CoordinatorActor(ProcessActor):
         state, before = self._state, self._reported_view
         error = state.store_error or ""
         is_new = before is None or bool(before.trouble) != bool(error)
-        roles = coordination.build_role_keys(state, self._rules)
+        roles = coordination.build_placement_planner(state, self._rules)
         connected_hosts = roles.online_hosts
         hosts = dict.fromkeys((*self._rules.hosts, *sorted(connected_hosts)))
         # Without a valid lease, the keys may be stale, and other hosts may have replaced this one.
@@ -239,9 +239,9 @@ class CoordinatorActor(ProcessActor):
             host=self._rules.host,
             coordinator="" if is_cut_off else coordination.find_coordinator(state, self._rules) or "",
             hosts=tuple(host for host in hosts if host in connected_hosts),
-            unlisted=tuple(host for host in hosts if roles.is_unlisted(host)),
-            withheld=tuple(slot.member_name for slot in roles.list_disputed_members()),
-            places=self._build_place_views(),
+            unlisted=tuple(host for host in hosts if roles.is_host_not_in_agreement(host)),
+            withheld=tuple(slot.member_name for slot in roles.list_members_removed_by_others()),
+            places=self._build_placement_views(),
             since=self.env.wall_clock() if before is None or is_new else before.since,
             trouble=error,
         )
@@ -249,14 +249,19 @@ class CoordinatorActor(ProcessActor):
             self._reported_view = view
             self.send(self.parent, CoordinationReported(view=view))
 
-    def _build_place_views(self) -> tuple[PlaceView, ...]:
+    def _build_placement_views(self) -> tuple[PlaceView, ...]:
         entries, cluster = self._state.entries, self._rules.cluster
         placed = {
-            slot: each.value for key, each in entries.items() if (slot := cluster_keys.parse_slot_key(cluster, key))
+            slot: each.value
+            for key, each in entries.items()
+            if (slot := cluster_keys.parse_placement_key(cluster, key))
         }
         # A one-off step is not placed. Its host is the one that runs it.
-        steps = ((slot, entries.get(cluster_keys.build_claim_key(cluster, slot))) for slot in self._state.steps.slots)
-        placed = {slot: host for slot, host in placed.items() if slot not in self._state.steps.slots}
+        steps = (
+            (slot, entries.get(cluster_keys.build_claim_key(cluster, slot)))
+            for slot in self._state.steps.configured_steps
+        )
+        placed = {slot: host for slot, host in placed.items() if slot not in self._state.steps.configured_steps}
         placed |= {slot: claim.value for slot, claim in steps if claim is not None}
         claims = {slot: entries.get(cluster_keys.build_claim_key(cluster, slot)) for slot in placed}
         return tuple(
@@ -273,20 +278,20 @@ class CoordinatorActor(ProcessActor):
     def _stop(self, message: StopActor) -> None:
         self._is_stopping = True
         self.wake_at("leaving", self.env.clock() + LEAVE_TIMEOUT_S)
-        self._apply_event(HostLeaving() if message.is_leaving else ClockAdvanced())
+        self._apply_event(HostLeaving() if message.is_removed_for_good else ClockAdvanced())
 
-    def _has_left(self) -> bool:
+    def _can_finish_stop(self) -> bool:
         """Return whether a stopping coordinator has nothing left to release in etcd.
 
         Unless the host leaves, the next coordinator continues the term.
         """
-        return not self._state.is_leaving or self._state.term is None
+        return not self._state.is_leaving or self._state.lease_term is None
 
-    def _end(self) -> None:
+    def _finish_stop(self) -> None:
         if self._is_ending:
             return
         self._store_thread.stop()
-        if self._state.is_leaving and not self._state.running_slots:
+        if self._state.is_leaving and not self._state.running_members:
             self._term_file.remove()
             if self._watchdog is not None:
                 self.env.processes.kill(self._watchdog)
@@ -294,7 +299,7 @@ class CoordinatorActor(ProcessActor):
         self.end()
 
 
-def _build_rules(message: StartCoordinator) -> CoordinationRules:
+def _build_coordination_rules(message: StartCoordinator) -> CoordinationRules:
     ttl_s = message.store.lease_ttl_s
     return CoordinationRules(
         cluster=message.identity.cluster,
@@ -302,5 +307,5 @@ def _build_rules(message: StartCoordinator) -> CoordinationRules:
         hosts=message.hosts,
         floating_agents=message.floating_agents,
         ttl_s=ttl_s,
-        refresh_s=compute_refresh_interval_s(ttl_s),
+        refresh_interval_s=compute_lease_renewal_interval_s(ttl_s),
     )

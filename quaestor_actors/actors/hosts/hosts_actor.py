@@ -16,12 +16,12 @@ from thespian.actors import ActorAddress, ActorSystemConventionUpdate
 
 from quaestor_actors.actors import event_ring
 from quaestor_actors.actors.base import ProcessActor
-from quaestor_actors.actors.event_ring import EventRing
+from quaestor_actors.actors.event_ring import EventRecorder
 from quaestor_actors.actors.hosts import record_replies
 from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
 from quaestor_actors.actors.messages.hosts import (
-    EVERY_HOST,
-    HOST_TIMEOUT_S,
+    ALL_HOSTS_WILDCARD,
+    HOST_REPLY_TIMEOUT_S,
     ForwardedRequest,
     HostsChanged,
     HostsReply,
@@ -47,7 +47,7 @@ from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.hosts import finding, inquiry, membership
 from quaestor_actors.core.hosts.inquiry import MultiHostRequest
 from quaestor_actors.core.hosts.membership import HostMembership, KnownHost
-from quaestor_actors.core.states import HostPresence
+from quaestor_actors.core.states import HostConnectionState
 from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
 
@@ -57,11 +57,11 @@ POLL_INTERVAL_S = 5.0
 Commands show the last answer when a host is lost.
 """
 
-RING_NAME = "hosts.events"
+EVENT_LOG_FILE_NAME = "hosts.events"
 
 _HostRequest = HostsRequest | FindActorOnOtherHosts | OffersRequest | LoadsRequest
 
-_REQUESTS_SINCE_VERSION_2 = {
+_REQUESTS_NEEDING_WIRE_VERSION_2 = {
     ConfigurationRequest: "takes no configuration from other hosts; run `quaestor apply` there",
     XdsClientsRequest: "serves no xDS",
     ObservationRequest: "has no observer",
@@ -69,16 +69,16 @@ _REQUESTS_SINCE_VERSION_2 = {
 }
 """The request types that hosts with wire protocol version 1 do not support, each with an explanation."""
 
-_OFFERS_VERSION = 3
+_FIRST_WIRE_VERSION_WITH_OFFERS = 3
 """The first wire protocol version in which a host answers an `OffersRequest`."""
 
-LOADS_TIMEOUT_S = 0.4
+LOADS_REQUEST_TIMEOUT_S = 0.4
 """The seconds within which the balancers of all hosts must answer a request for loads.
 
 The requester of the loads waits a little longer.
 """
 
-GREETING_TIMEOUT_S = 2.0
+HOST_GREETING_TIMEOUT_S = 2.0
 """The seconds after this actor's start within which a host must connect, or it counts as down."""
 
 
@@ -88,7 +88,7 @@ class _PendingRequest:
 
     request: _HostRequest
     reply_to: ActorAddress
-    inquiry: MultiHostRequest
+    host_answers: MultiHostRequest
 
 
 class HostsActor(ProcessActor):
@@ -97,7 +97,7 @@ class HostsActor(ProcessActor):
     The decisions are in `core.hosts.membership` and `core.hosts.inquiry`.
     """
 
-    _ring: EventRing
+    _event_recorder: EventRecorder
     _own_host: str
     _directory: Path
     _log_directory: Path
@@ -106,7 +106,7 @@ class HostsActor(ProcessActor):
         """Create the actor without hosts; StartHosts lists them."""
         super().__init__()
         self._membership = HostMembership()
-        self._last_trees: dict[str, tuple[TreeView, float]] = {}
+        self._last_tree_views_by_host: dict[str, tuple[TreeView, float]] = {}
         """The last status of each host, with the time of its arrival in seconds since the epoch."""
         self._pending_requests: dict[str, _PendingRequest] = {}
         """The requests that wait for answers of hosts, by request number."""
@@ -122,12 +122,12 @@ class HostsActor(ProcessActor):
             case ForwardedRequest(request=HostsRequest() as request):
                 self._ask_hosts(request, message.reply_to)
             case ForwardedRequest(request=EventsRequest() | OutputRequest() as request):
-                self._send_records(request, message.reply_to)
+                self._reply_with_events_or_output(request, message.reply_to)
             case ForwardedRequest(request=FindActorOnOtherHosts() as request):
                 self._find_actor_on_hosts(request, message.reply_to)
             case ForwardedRequest(request=OffersRequest() as request):
                 self._send_to_hosts(
-                    request, {host.name: request for host in self._list_hosts_with_offers()}, message.reply_to
+                    request, {host.name: request for host in self._list_hosts_to_ask_for_offers()}, message.reply_to
                 )
             case ForwardedRequest(request=LoadsRequest() as request):
                 self._send_to_hosts(request, dict.fromkeys(self._membership.hosts, request), message.reply_to)
@@ -148,28 +148,28 @@ class HostsActor(ProcessActor):
         if key == "poll":
             self._poll_hosts()
         elif key == event_ring.WAKE_KEY:
-            self._ring.write(())
+            self._event_recorder.write(())
         else:
-            self._send_replies()
+            self._reply_to_finished_requests()
 
-    def _send_records(self, request: EventsRequest | OutputRequest, reply_to: ActorAddress) -> None:
+    def _reply_with_events_or_output(self, request: EventsRequest | OutputRequest, reply_to: ActorAddress) -> None:
         try:
             reply = bounded.read_with_timeout(
-                self._log_directory, record_replies.answer_request, self._log_directory, request
+                self._log_directory, record_replies.answer_events_or_output_request, self._log_directory, request
             )
         except UnresponsiveError as error:
             # The host that asks then reports that this one has not answered.
             self.log.warning("no records are sent: %s", error)
             return
         if isinstance(reply, OutputReply):
-            reply = record_replies.mask_output(reply, kept_secrets.read_secret_values(self._directory))
+            reply = record_replies.mask_output_secrets(reply, kept_secrets.read_secret_values(self._directory))
         self.send(reply_to, reply)
 
     def _start(self, message: StartHosts, sender: ActorAddress) -> None:
         self.begin(message.identity, sender)
         self._own_host = message.own_host
         self._directory, self._log_directory = message.directory, message.log_directory
-        self._ring = EventRing(self, message.log_directory / RING_NAME)
+        self._event_recorder = EventRecorder(self, message.log_directory / EVENT_LOG_FILE_NAME)
         administrators = {host.name: f"{host.address}:{host.admin_port}" for host in message.hosts}
         self._membership = membership.create_membership(administrators, own=message.own_host, now=self.env.clock())
         self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
@@ -183,7 +183,7 @@ class HostsActor(ProcessActor):
         capabilities = message.remoteCapabilities or {}
         before = self._membership.find_by_address(administrator)
         if message.remoteAdded:
-            self._membership, changed_host = membership.record_greeting(
+            self._membership, changed_host = membership.record_host_online(
                 self._membership, administrator, capabilities, now
             )
         else:
@@ -197,15 +197,15 @@ class HostsActor(ProcessActor):
         if before is not None and message.remoteAdded:
             self._request_status(before.name)
         elif before is not None:
-            self._stop_waiting_for(before.name)
+            self._stop_waiting_for_host(before.name)
 
     def _report_host_change(self, before: KnownHost, after: KnownHost) -> None:
         reason = after.reason or f"its actors are at {after.admin_address}"
         self.log.info("host %s: %s: %s", after.name, after.state.value, reason)
-        self._ring.write(
+        self._event_recorder.write(
             [
                 Event(
-                    at=self._ring.now,
+                    at=self._event_recorder.now,
                     kind=EventKind.HOST,
                     subject=after.name,
                     before=before.state.value,
@@ -229,20 +229,20 @@ class HostsActor(ProcessActor):
 
     def _ask_hosts(self, request: HostsRequest, reply_to: ActorAddress) -> None:
         asks = dict(request.asks)
-        if (everywhere := asks.pop(EVERY_HOST, None)) is not None:
+        if (everywhere := asks.pop(ALL_HOSTS_WILDCARD, None)) is not None:
             asks = dict.fromkeys(self._membership.hosts, everywhere) | asks
         self._send_to_hosts(request, asks, reply_to)
 
     def _find_actor_on_hosts(self, request: FindActorOnOtherHosts, reply_to: ActorAddress) -> None:
         question = FindActorOnThisHost(request_id="", name=request.name)
-        self._send_to_hosts(request, dict.fromkeys(self._list_candidate_hosts(request), question), reply_to)
+        self._send_to_hosts(request, dict.fromkeys(self._list_hosts_to_search_for_actor(request), question), reply_to)
 
-    def _list_candidate_hosts(self, request: FindActorOnOtherHosts) -> list[str]:
+    def _list_hosts_to_search_for_actor(self, request: FindActorOnOtherHosts) -> list[str]:
         """Return the other hosts on which the requested actor may run."""
         others = [name for name in self._membership.hosts if name != self._own_host]
         return [name for name in others if request.host in {"", name}]
 
-    def _list_hosts_with_offers(self) -> list[KnownHost]:
+    def _list_hosts_to_ask_for_offers(self) -> list[KnownHost]:
         """Return the other hosts that must be asked what their balancers offer to clients.
 
         These are the hosts that are up and support the request.
@@ -250,79 +250,86 @@ class HostsActor(ProcessActor):
         now, found = self.env.clock(), []
         for host in self._membership.hosts.values():
             # Without a root and with a reason, it has no version of the messages in common with this host.
-            is_there = host.state is HostPresence.JOINED and (host.root_address is not None or not host.reason)
-            may_greet = host.state is HostPresence.AWAITED and now < host.since + GREETING_TIMEOUT_S
-            if may_greet or (is_there and host.newest_wire_version >= _OFFERS_VERSION):
+            is_there = host.state is HostConnectionState.JOINED and (host.root_address is not None or not host.reason)
+            may_greet = host.state is HostConnectionState.AWAITED and now < host.since + HOST_GREETING_TIMEOUT_S
+            if may_greet or (is_there and host.newest_wire_version >= _FIRST_WIRE_VERSION_WITH_OFFERS):
                 found.append(host)
         return found
 
     def _send_to_hosts(self, request: _HostRequest, asks: dict[str, Any], reply_to: ActorAddress) -> None:
         self._last_request_number += 1
         roots = {self._own_host: self.parent} | self._membership.list_reachable_roots()
-        reached = [name for name in asks if name in roots and self._understands_request(name, asks[name])]
-        begun = inquiry.begin_request(reached, now=self.env.clock(), timeout_s=_choose_timeout(request))
+        reached = [name for name in asks if name in roots and self._can_host_handle_request(name, asks[name])]
+        begun = inquiry.begin_multi_host_request(reached, now=self.env.clock(), timeout_s=_choose_timeout(request))
         self._pending_requests[str(self._last_request_number)] = _PendingRequest(
-            request=request, reply_to=reply_to, inquiry=begun
+            request=request, reply_to=reply_to, host_answers=begun
         )
         for name in reached:
             self.send(roots[name], replace(asks[name], request_id=_build_request_id(self._last_request_number, name)))
-        self._send_replies()
+        self._reply_to_finished_requests()
 
-    def _understands_request(self, name: str, ask: Any) -> bool:
-        return type(ask) not in _REQUESTS_SINCE_VERSION_2 or self._membership.hosts[name].newest_wire_version > 1
+    def _can_host_handle_request(self, name: str, ask: Any) -> bool:
+        return type(ask) not in _REQUESTS_NEEDING_WIRE_VERSION_2 or self._membership.hosts[name].newest_wire_version > 1
 
     def _handle_answer(self, answer: Any) -> None:
         number, _, name = answer.request_id.partition(" ")
         if isinstance(answer, StatusReply) and name in self._membership.hosts:
-            self._last_trees[name] = (answer.tree, self.env.wall_clock())
+            self._last_tree_views_by_host[name] = (answer.tree, self.env.wall_clock())
         if (pending := self._pending_requests.get(number)) is not None:
-            self._pending_requests[number] = replace(pending, inquiry=inquiry.add_answer(pending.inquiry, name, answer))
-            self._send_replies()
+            self._pending_requests[number] = replace(
+                pending, host_answers=inquiry.add_answer(pending.host_answers, name, answer)
+            )
+            self._reply_to_finished_requests()
 
-    def _stop_waiting_for(self, name: str) -> None:
+    def _stop_waiting_for_host(self, name: str) -> None:
         for number, pending in self._pending_requests.items():
-            self._pending_requests[number] = replace(pending, inquiry=inquiry.drop_host(pending.inquiry, name))
-        self._send_replies()
+            self._pending_requests[number] = replace(
+                pending, host_answers=inquiry.stop_waiting_for_host(pending.host_answers, name)
+            )
+        self._reply_to_finished_requests()
 
-    def _send_replies(self) -> None:
+    def _reply_to_finished_requests(self) -> None:
         now = self.env.clock()
-        for number in [number for number, pending in self._pending_requests.items() if pending.inquiry.is_over(now)]:
+        for number in [
+            number for number, pending in self._pending_requests.items() if pending.host_answers.is_finished(now)
+        ]:
             pending = self._pending_requests.pop(number)
             if isinstance(pending.request, FindActorOnOtherHosts):
-                self.send(pending.reply_to, self._merge_actor_locations(pending.request, pending.inquiry.answers))
+                self.send(pending.reply_to, self._merge_actor_locations(pending.request, pending.host_answers.answers))
             elif isinstance(pending.request, OffersRequest):
-                self.send(pending.reply_to, self._merge_offers(pending.request, pending.inquiry.answers))
+                self.send(pending.reply_to, self._merge_offer_replies(pending.request, pending.host_answers.answers))
             elif isinstance(pending.request, LoadsRequest):
-                self.send(pending.reply_to, self._merge_loads(pending.request, pending.inquiry))
+                self.send(pending.reply_to, self._merge_loads(pending.request, pending.host_answers))
             else:
-                self.send(pending.reply_to, self._build_hosts_reply(pending.request, pending.inquiry.answers))
+                self.send(pending.reply_to, self._build_hosts_reply(pending.request, pending.host_answers.answers))
         self.wake_at(
-            "questions", min((pending.inquiry.deadline for pending in self._pending_requests.values()), default=None)
+            "questions",
+            min((pending.host_answers.deadline for pending in self._pending_requests.values()), default=None),
         )
 
     def _merge_actor_locations(
         self, request: FindActorOnOtherHosts, answers: Mapping[str, FindActorReply]
     ) -> FindActorReply:
         statuses = {name: answer.standing for name, answer in answers.items()}
-        hosts = [self._membership.hosts[name] for name in self._list_candidate_hosts(request)]
+        hosts = [self._membership.hosts[name] for name in self._list_hosts_to_search_for_actor(request)]
         if request.host:
-            name, status = request.host, finding.find_actor_on_host(hosts[0], statuses.get(request.host))
+            name, status = request.host, finding.check_actor_on_host(hosts[0], statuses.get(request.host))
         else:
             name, status = finding.find_actor_on_any_host(request.name, hosts, statuses)
         if (found := answers.get(name)) is not None:
             return replace(found, request_id=request.request_id)
         return FindActorReply(request_id=request.request_id, name=request.name, standing=status)
 
-    def _merge_offers(self, request: OffersRequest, answers: Mapping[str, OffersReply]) -> OffersReply:
+    def _merge_offer_replies(self, request: OffersRequest, answers: Mapping[str, OffersReply]) -> OffersReply:
         count, found = len(request.questions), []
-        for host in self._list_hosts_with_offers():
+        for host in self._list_hosts_to_ask_for_offers():
             if (answer := answers.get(host.name)) is not None:
                 found.append((f"on {host.name}, ", answer.objections))
             else:
                 silence = (
                     host.reason
-                    if host.state is HostPresence.AWAITED
-                    else self._explain_missing_answer(host, request, HOST_TIMEOUT_S)
+                    if host.state is HostConnectionState.AWAITED
+                    else self._explain_missing_answer(host, request, HOST_REPLY_TIMEOUT_S)
                 )
                 found.append((f"host {host.name}: ", (silence,) * count))
         counted = tuple(each for name in sorted(answers) for each in answers[name].label_counts_with_source(name))
@@ -346,20 +353,20 @@ class HostsActor(ProcessActor):
         hosts = []
         for host in self._membership.hosts.values():
             view = self._build_host_view(host)
-            tree, at = self._last_trees.get(host.name, (None, None))
+            tree, at = self._last_tree_views_by_host.get(host.name, (None, None))
             if is_status:
                 view = replace(view, tree=tree, tree_at=at)
             if host.name not in answers and not view.reason:
-                ask = asks.get(host.name, asks.get(EVERY_HOST))
+                ask = asks.get(host.name, asks.get(ALL_HOSTS_WILDCARD))
                 view = replace(view, reason=self._explain_missing_answer(host, ask, request.patience_s))
             hosts.append(replace(view, is_current=host.name in answers))
         others = tuple((name, answer) for name, answer in answers.items() if not isinstance(answer, StatusReply))
         return HostsReply(request_id=request.request_id, own=self._own_host, hosts=tuple(hosts), answers=others)
 
     def _explain_missing_answer(self, host: KnownHost, ask: Any, timeout_s: float) -> str:
-        if not self._understands_request(host.name, ask):
-            return f"its version of quaestor {_REQUESTS_SINCE_VERSION_2[type(ask)]}"
-        is_starting = host.state is HostPresence.JOINED and host.root_address is None
+        if not self._can_host_handle_request(host.name, ask):
+            return f"its version of quaestor {_REQUESTS_NEEDING_WIRE_VERSION_2[type(ask)]}"
+        is_starting = host.state is HostConnectionState.JOINED and host.root_address is None
         return "its root is being started" if is_starting else f"does not answer within {timeout_s:g} s"
 
     def _build_host_view(self, host: KnownHost) -> HostView:
@@ -375,7 +382,7 @@ class HostsActor(ProcessActor):
 def _choose_timeout(request: _HostRequest) -> float:
     if isinstance(request, HostsRequest):
         return request.patience_s
-    return LOADS_TIMEOUT_S if isinstance(request, LoadsRequest) else HOST_TIMEOUT_S
+    return LOADS_REQUEST_TIMEOUT_S if isinstance(request, LoadsRequest) else HOST_REPLY_TIMEOUT_S
 
 
 def _format_address(address: ActorAddress) -> str:

@@ -18,21 +18,21 @@ from quaestor_actors.actors.messages.records import (
     OutputReply,
     OutputRequest,
 )
-from quaestor_actors.adapters.output.log_parts import LineQuery, read_lines_in_order
-from quaestor_actors.adapters.output.member_output import OutputFollower, OutputPosition, TimedLine, find_log_paths
+from quaestor_actors.adapters.output.log_parts import LogLineQuery, read_lines_in_order
+from quaestor_actors.adapters.output.member_output import LogTailReader, OutputPosition, TimedLine, find_log_paths
 from quaestor_actors.adapters.records import event_log
 from quaestor_actors.core.hosts import selector
 from quaestor_actors.core.secrets.log_masking import mask_lines
 from quaestor_actors.core.secrets.masking import prepare_masker
 
-PAGE_BYTES = 262_144
+MAX_REPLY_PAGE_BYTES = 262_144
 
 TYPICAL_EVENT_BYTES = 256
 """The typical size of an event in bytes, which determines how many events fit into one reply."""
 
 
-def answer_request(
-    directory: Path, request: EventsRequest | OutputRequest, *, page_bytes: int = PAGE_BYTES
+def answer_events_or_output_request(
+    directory: Path, request: EventsRequest | OutputRequest, *, page_bytes: int = MAX_REPLY_PAGE_BYTES
 ) -> EventsReply | OutputReply:
     """Read the events or the member output that a request asks for, and return the reply.
 
@@ -46,7 +46,7 @@ def answer_request(
     return _build_output_reply(directory, request, page_bytes)
 
 
-def mask_output(reply: OutputReply, secrets: Iterable[str]) -> OutputReply:
+def mask_output_secrets(reply: OutputReply, secrets: Iterable[str]) -> OutputReply:
     """Return a copy of an output reply with this host's secrets masked.
 
     The host that asks does not know these secrets.
@@ -92,15 +92,13 @@ def _build_output_reply(directory: Path, request: OutputRequest, page_bytes: int
 def _read_member_output(
     member: str, path: Path, request: OutputRequest, position: OutputPosition | None, max_bytes: int
 ) -> MemberOutput:
-    follower = OutputFollower(path, position)
+    follower = LogTailReader(path, position)
     clock_offset_s = _compute_clock_offset_s(request.asked_at)
     if position is None:
-        found = read_lines_in_order(
-            path, _build_wanted_lines(request, follower.start_offset, max_bytes, clock_offset_s)
-        )
+        found = read_lines_in_order(path, _build_line_query(request, follower.start_offset, max_bytes, clock_offset_s))
     else:
         added = follower.read_new_lines()
-        found = iter([(follower.written_at, added)])
+        found = iter([(follower.last_write_at, added)])
     timed: list[TimedLine] = [(at, line) for at, lines in found for line in lines]
     lines = [line for _, line in timed]
     kept = _keep_newest_lines(lines, max_bytes)
@@ -114,8 +112,8 @@ def _read_member_output(
     )
 
 
-def _build_wanted_lines(request: OutputRequest, end: int, max_bytes: int, clock_offset_s: int) -> LineQuery:
-    return LineQuery(
+def _build_line_query(request: OutputRequest, end: int, max_bytes: int, clock_offset_s: int) -> LogLineQuery:
+    return LogLineQuery(
         # A page cannot have more lines than bytes.
         count=max_bytes if request.count is None else min(request.count, max_bytes),
         end=end,

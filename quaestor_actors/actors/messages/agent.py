@@ -11,9 +11,9 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.messages.supervision import CarriedAddress
 from quaestor_actors.actors.messages.view import MemberView
-from quaestor_actors.core.agent.state import Event, MemberFactReported, RestartMember, RestartRolling, RunDue
+from quaestor_actors.core.agent.state import Event, JobRunDue, MemberFactReported, RestartMember, RestartRolling
 from quaestor_actors.core.agent.trial import TrialStage
-from quaestor_actors.core.hosts.grants import JobRecord, StepPermit, StepRequest, StepResult
+from quaestor_actors.core.hosts.grants import JobRecord, StepClaimStatus, StepRunRequest, StepRunResult
 from quaestor_actors.core.member.state import (
     DrainRequested,
     Fact,
@@ -34,15 +34,15 @@ class AgentPlan:
     """The specification, supervision rules and rollout state that the root gives an agent's supervisor."""
 
     spec: AgentSpec
-    rules: MemberRules
+    member_rules: MemberRules
     heartbeat_interval_s: float
-    grant: int = 0
+    grant_number: int = 0
     """The number of the coordinator's latest assignment of floating members to this host, or 0 for none."""
     change: int = 0
     """The number of the configuration change that introduces `spec`, or 0 if it applies without a trial."""
-    previous: AgentSpec | None = None
+    previous_spec: AgentSpec | None = None
     """The agent's last good specification while a change is on trial, or None if there is none."""
-    previous_rules: MemberRules | None = None
+    previous_member_rules: MemberRules | None = None
     """The member rules of the last good specification."""
     max_changed_members: int | None = None
     """The maximum number of members that may change to `spec`, or None for no limit."""
@@ -53,15 +53,15 @@ class AgentPlan:
     is_new: bool = False
     """Whether the agent is added by a configuration change that is still on trial."""
     stage: TrialStage = TrialStage.REPLACE
-    released: frozenset[str] = frozenset()
-    failure: str = ""
+    released_members: frozenset[str] = frozenset()
+    change_failure_reason: str = ""
     """The reason why the configuration change must not continue on any agent, or empty if it may.
 
-    Like `stage` and `released`, it comes from `core.changes.progress`.
+    Like `stage` and `released_members`, it comes from `core.changes.progress`.
     """
     hold_reason: str = ""
     """The reason why members must neither start nor be replaced yet, or empty if they may."""
-    step_permit: StepPermit = field(default_factory=StepPermit)
+    one_off_step_permission: StepClaimStatus = field(default_factory=StepClaimStatus)
     """The coordinator's fencing token and decision on whether a floating one-off step may run on this host."""
 
 
@@ -77,17 +77,17 @@ class StartAgent:
     """The launcher's environment, which members inherit."""
     state_path: Path
     log_directory: Path
-    gate_open: bool = True
+    are_dependencies_met: bool = True
     """Whether the agent's dependencies are met, so that its members may start at once.
 
-    Otherwise they wait for `OpenAgent`.
+    Otherwise they wait for `AgentDependenciesMet`.
     """
-    fresh: bool = True
+    is_fresh_launch: bool = True
     """Whether the cluster was just launched, so that members that were stopped or given up start again."""
 
 
 @dataclass(frozen=True, slots=True)
-class OpenAgent:
+class AgentDependenciesMet:
     """The root's notice to a supervisor that the agent's dependencies are met, so its members may start."""
 
 
@@ -96,7 +96,7 @@ class ConfigureAgent:
     """The root's message that gives an agent's supervisor a new plan."""
 
     plan: AgentPlan
-    by: str = ""
+    scaled_by: str = ""
     """The name of the HTTP API client that scaled the agent, or empty if none did."""
 
 
@@ -121,11 +121,11 @@ class CommandMembers:
 
     command: MemberCommand
     members: tuple[str, ...]
-    by: str = ""
+    requested_by: str = ""
     """The name of the client that has sent the command, as in `CommandRequest`."""
     number: int = 0
-    """The sequence number of the command; see `AgentChanged.last_command`."""
-    record: str = ""
+    """The sequence number of the command; see `AgentChanged.last_command_number`."""
+    backup_job_history: str = ""
     """The job history from a backup that a job restores before it carries out the command."""
 
 
@@ -158,14 +158,14 @@ class AgentChanged:
     members: tuple[MemberView, ...] = ()
     removed_members: tuple[str, ...] = ()
     """The members that are no longer configured and have ended."""
-    is_complete: bool = False
+    has_all_members: bool = False
     """Whether `members` lists all members, as it does when the supervisor has just adopted them."""
-    grant: int = 0
+    grant_number: int = 0
     """The number of the last assignment of floating members that the agent has carried out.
 
     See `AgentPlan`.
     """
-    last_command: int = 0
+    last_command_number: int = 0
     """The number of the last operator command that the agent has carried out.
 
     The agent's next supervisor gets the later commands again.
@@ -175,10 +175,10 @@ class AgentChanged:
 
     They are kept only if the agent has a restart intensity.
     """
-    record: JobRecord | None = None
+    job_record: JobRecord | None = None
     """The history of a floating job that should be stored in etcd."""
-    step_request: StepRequest | None = None
-    step_result: StepResult | None = None
+    step_request: StepRunRequest | None = None
+    step_result: StepRunResult | None = None
     """The result of a floating one-off step that ran on this host.
 
     This field and `step_request` are as in `core.hosts.floating_step`.
@@ -187,7 +187,7 @@ class AgentChanged:
 
 def build_command_events(message: CommandMembers) -> tuple[Event, ...]:
     """Convert an operator's command for members to events for the agent's state machine."""
-    names, by = message.members, f"by {message.by or 'hand'}"
+    names, by = message.members, f"by {message.requested_by or 'hand'}"
     match message.command:
         case MemberCommand.START:
             undrain = [_build_member_fact(name, UndrainRequested(reason=f"put back {by}")) for name in names]
@@ -201,7 +201,7 @@ def build_command_events(message: CommandMembers) -> tuple[Event, ...]:
         case MemberCommand.DRAIN:
             return tuple(_build_member_fact(name, DrainRequested(reason=f"drained {by}")) for name in names)
         case MemberCommand.RUN_NOW:
-            return (RunDue(reason=f"started {by}"),)
+            return (JobRunDue(reason=f"started {by}"),)
         case _:
             assert_never(message.command)
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.messages.supervision import ActorIdentity
-from quaestor_actors.actors.messages.view import LocationView, XdsClientView
+from quaestor_actors.actors.messages.view import LocationUpdateView, XdsClientView
 from quaestor_actors.core.spec import BalancerSpec
 
 
@@ -21,7 +21,7 @@ class StartBalancer:
 
     identity: ActorIdentity
     spec: BalancerSpec
-    number: int
+    frontend_number: int
     """The number of this balancer process among those that share the port, from 1 to `spec.frontends`."""
     directory: Path
     """The directory in which the balancer processes that share a port find each other."""
@@ -32,7 +32,7 @@ class BalancerChanged:
     """A balancer's report to the root of its address, changed locations and xDS rejections."""
 
     address: str
-    locations: tuple[LocationView, ...] = ()
+    locations: tuple[LocationUpdateView, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,9 +53,9 @@ class ListXdsClients:
 
     request_id: str
     reply_to: ActorAddress
-    about: tuple[str, ...]
+    service_filter: tuple[str, ...]
     """The services or addresses whose clients are wanted, as in `XdsClientsRequest`."""
     remaining_frontends: tuple[ActorAddress, ...]
     """The addresses of the balancer processes that have not added their clients yet."""
     clients: tuple[XdsClientView, ...] = ()
-    left_out: int = 0
+    omitted_client_count: int = 0

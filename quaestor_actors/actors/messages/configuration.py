@@ -63,7 +63,7 @@ class ConfigurationReply(WireMessage):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ConfigurationWanted:
+class ForwardConfigurationRequest:
     """An operator's configuration request that the root forwards to the launcher, with the reply address."""
 
     request: ConfigurationRequest
@@ -71,7 +71,7 @@ class ConfigurationWanted:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ConfigurationAnswered:
+class ForwardConfigurationReply:
     """The launcher's reply to a configuration request, which the root forwards to the operator."""
 
     reply: ConfigurationReply

@@ -1,7 +1,7 @@
 """Messages between the root and the coordinator.
 
-They also exchange events and effects of `core.hosts.coordination`: the root sends `RunningSlotsChanged` and `Leaving`,
-and the coordinator sends `Grant`, `JobRecordsStored` and `StepsAnswered`.
+They also exchange events and effects of `core.hosts.coordination`: the root sends `RunningMembersChanged` and
+`Leaving`, and the coordinator sends `Grant`, `JobRecordsStored` and `StepAnswersReceived`.
 """
 
 from __future__ import annotations

@@ -16,9 +16,9 @@ if TYPE_CHECKING:
     from quaestor_actors.actors.messages.view import HostView
     from quaestor_actors.core.spec import HostSpec
 
-EVERY_HOST = "*"
+ALL_HOSTS_WILDCARD = "*"
 
-HOST_TIMEOUT_S = 1.0
+HOST_REPLY_TIMEOUT_S = 1.0
 """The seconds within which other hosts must answer a request.
 
 A command waits three seconds for the root of its own host.
@@ -46,9 +46,9 @@ class HostsRequest(WireMessage):
     asks: tuple[tuple[str, Any], ...]
     """The requests to send, as pairs of a host name and the request for that host's root.
 
-    `EVERY_HOST` stands for all hosts that are not named.
+    `ALL_HOSTS_WILDCARD` stands for all hosts that are not named.
     """
-    patience_s: float = HOST_TIMEOUT_S
+    patience_s: float = HOST_REPLY_TIMEOUT_S
     """The seconds within which the hosts must answer."""
 
 

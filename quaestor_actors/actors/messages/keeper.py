@@ -19,7 +19,7 @@ class StartKeeper:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class EtcdWaitReported:
+class EtcdUnavailabilityReported:
     """The keeper's report to the root of why this host's etcd does not serve."""
 
     reason: str

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
         AgentView,
         ConfigurationView,
         HostView,
-        LocationView,
+        LocationUpdateView,
         MemberView,
         RegistryView,
     )
@@ -41,21 +41,21 @@ class StartRoot:
     change: ConfigurationChange | None = None
     """The configuration change that introduces the specification, or None if it applies without a trial."""
     configuration: ConfigurationView | None = None
-    """The view of the last configuration, for status output; see `ShowConfiguration`."""
+    """The view of the last configuration, for status output; see `UpdateConfigurationView`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TreeChanged:
     """The root's report of the members, agents and actors that have changed, for the launcher and others.
 
-    The others are the actors that have sent `FollowTree`.
+    The others are the actors that have sent `SubscribeToTree`.
     """
 
     members: tuple[MemberView, ...] = ()
     removed_members: tuple[str, ...] = ()
     agents: tuple[AgentView, ...] = ()
     actors: tuple[ActorView, ...] = ()
-    locations: tuple[LocationView, ...] = ()
+    locations: tuple[LocationUpdateView, ...] = ()
     registry: RegistryView | None = None
     """The new view of the registry, or None if it is unchanged."""
     announcements: tuple[str, ...] = ()
@@ -74,7 +74,7 @@ class ClusterEnding:
 
     reason: str
     has_failed: bool
-    with_members: bool = False
+    stops_all_members: bool = False
     """Whether every member stops with the cluster, whatever `clusterShutdownAction` says."""
     force: bool = False
     """Whether members are killed at once, without time to shut down."""
@@ -97,14 +97,14 @@ class ReloadSpec:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ShowConfiguration:
+class UpdateConfigurationView:
     """The launcher's message that gives the root the configuration state to show in status output."""
 
     view: ConfigurationView
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ChangeJudged:
+class TrialVerdictReached:
     """The root's report to the launcher of the verdict of a configuration's trial."""
 
     verdict: ChangeVerdict
@@ -135,9 +135,9 @@ class ReloadRequested:
     """An operator's request to change the configuration, as the root forwards it to the launcher."""
 
     step: ConfigurationAction = ConfigurationAction.APPLY
-    by: str = ""
+    requested_by: str = ""
     """The operator's name."""
-    entry: int = 0
+    history_entry_number: int = 0
     """The number of the configuration in the history, as in `ReloadRequest`."""
     canary: Canary | None = None
 
@@ -156,7 +156,7 @@ class Pong:
 class AgentScaled:
     """The root's notice to the launcher that an operator has changed an agent's number of members."""
 
-    before: ClusterSpec
+    previous_spec: ClusterSpec
     after: ClusterSpec
     plan: ChangePlan
     agent: str
@@ -166,5 +166,5 @@ class AgentScaled:
 
     A later one undoes this scaling.
     """
-    by: str = ""
+    scaled_by: str = ""
     """The name of the client that has scaled the agent, as in `CommandRequest`."""

@@ -55,10 +55,10 @@ def merge_loads(addresses: Iterable[str], answers: Mapping[str, Sequence[LoadVie
             if each.address in wanted:
                 named = replace(each, calls=tuple((host, ended, failed) for _, ended, failed in each.calls))
                 found.setdefault((each.scope, each.service, each.address), []).append(named)
-    return tuple(map(_merge_location, found.values()))
+    return tuple(map(_merge_location_loads, found.values()))
 
 
-def _merge_location(views: Sequence[LoadView]) -> LoadView:
+def _merge_location_loads(views: Sequence[LoadView]) -> LoadView:
     # A server tells every balancer the same. Each client reports to only one balancer, which may thus know of more
     # failures.
     from_server = [each for each in views if each.counts_failures]

@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
-from quaestor_actors.core.offer_question import CountedCalls, OfferQuestion, ServiceAddress
+from quaestor_actors.core.offer_question import LocationCallCounts, ServiceAddress, SuccessorOfferQuery
 from quaestor_actors.core.wire_message import WireMessage
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OffersWanted:
+class AgentOffersRequest:
     """A supervisor's request that the root check whether all balancers offer its new processes.
 
     The root asks the balancers of all hosts, and the registry.
@@ -22,8 +22,8 @@ class OffersWanted:
     agent: str
     """The name of the supervisor."""
     request_id: str
-    questions: tuple[OfferQuestion, ...]
-    watched_places: tuple[ServiceAddress, ...] = ()
+    questions: tuple[SuccessorOfferQuery, ...]
+    watched_addresses: tuple[ServiceAddress, ...] = ()
     is_new: bool = False
     """Whether the configuration change adds this agent.
 
@@ -41,7 +41,7 @@ class OffersRequest(WireMessage):
     """
 
     request_id: str
-    questions: tuple[OfferQuestion, ...]
+    questions: tuple[SuccessorOfferQuery, ...]
     watched: tuple[ServiceAddress, ...] = ()
     """The service addresses whose call counts are requested."""
 
@@ -53,10 +53,10 @@ class OffersReply(WireMessage):
     request_id: str
     objections: tuple[str, ...]
     """The reason why each queried location is not offered yet, or an empty string if it is offered."""
-    counted: tuple[CountedCalls, ...] = ()
+    counted: tuple[LocationCallCounts, ...] = ()
     """The call counts of each requested address, from one balancer of each host that has answered."""
 
-    def label_counts_with_source(self, source: str) -> tuple[CountedCalls, ...]:
+    def label_counts_with_source(self, source: str) -> tuple[LocationCallCounts, ...]:
         """Return the call counts with the sender's name prefixed to the source of each."""
         return tuple(replace(each, source=f"{source} {each.source}") for each in self.counted)
 

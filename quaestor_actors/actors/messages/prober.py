@@ -31,7 +31,7 @@ class ProbePlan:
     environment: tuple[tuple[str, str], ...] = field(default=(), repr=False)
     """The variables that are added to the environment of a command that is run as a probe."""
     working_directory: str | None = None
-    links: tuple[tuple[str, str], ...] = ()
+    release_links: tuple[tuple[str, str], ...] = ()
     """The release symlinks, which make a health check command run from the same release as the member.
 
     They are as in `LaunchSpec`.
@@ -128,13 +128,13 @@ def build_probe_plan(plan: AgentPlan) -> ProbePlan:
     """Build the settings with which the prober checks the members of an agent."""
     return ProbePlan(
         probe=plan.spec.probe,
-        interval_s=plan.rules.probe_interval_s,
-        timeout_s=plan.rules.response_timeout_s,
+        interval_s=plan.member_rules.probe_interval_s,
+        timeout_s=plan.member_rules.response_timeout_s,
         service_names=plan.spec.service_names,
         use_tls=plan.spec.use_tls,
         tls=plan.spec.tls,
         host_name=plan.spec.host_name,
         environment=(*plan.spec.secrets, *plan.spec.environment),
         working_directory=plan.spec.working_directory,
-        links=plan.spec.links,
+        release_links=plan.spec.links,
     )

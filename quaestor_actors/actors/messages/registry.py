@@ -11,11 +11,11 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.actors.messages.view import RegistryView
-from quaestor_actors.core.etcd.space import SpaceRules
+from quaestor_actors.core.etcd.space import EtcdQuotaSettings
 from quaestor_actors.core.location import ClientTls, Location, Registration
 from quaestor_actors.core.spec import HostSpec, StoreSpec
 
-STATIC_OWNER = "static"
+STATIC_REGISTRATIONS_OWNER = "static"
 """The owner name under which configured services that run outside of the cluster are registered."""
 
 
@@ -43,7 +43,7 @@ class StartRegistry:
     directory: Path
     """The directory in which the registry saves its etcd lease."""
     other_hosts: tuple[HostSpec, ...] = ()
-    space_rules: SpaceRules = field(default_factory=SpaceRules)
+    etcd_space_rules: EtcdQuotaSettings = field(default_factory=EtcdQuotaSettings)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -78,7 +78,7 @@ class DeregisterLocations:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class FollowRegistry:
+class SubscribeToRegistry:
     """The root's request that the registry send an actor all registrations, and then every change."""
 
     follower: ActorAddress
@@ -98,8 +98,8 @@ class RegistryChanged:
 
     is_snapshot: bool
     """Whether this update lists all registrations, and replaces everything that the subscriber had."""
-    added: tuple[Registration, ...]
-    removed: tuple[Location, ...] = ()
+    added_registrations: tuple[Registration, ...]
+    removed_locations: tuple[Location, ...] = ()
     has_more_parts: bool = False
     """Whether more messages of the same change follow.
 
@@ -108,7 +108,7 @@ class RegistryChanged:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RegistryReported:
+class RegistryStatusReported:
     """The registry's report to the root on the state of its connection to etcd."""
 
     view: RegistryView

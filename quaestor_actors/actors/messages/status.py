@@ -34,7 +34,7 @@ class StatusReply(WireMessage):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class FollowTree:
+class SubscribeToTree:
     """A child actor's request that the root send it the tree's state, and then every change.
 
     The root answers with a `StatusReply`, and then sends each `TreeChanged` and `ClusterEnding`.

@@ -27,7 +27,7 @@ class ActorReady:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PortReported:
+class ListenStatusReported:
     """An actor's report to its parent of whether it can listen on its port."""
 
     name: str
@@ -52,7 +52,7 @@ class StopActor:
     """A parent's request that an actor stop everything it supervises, and answer with `ActorStopped`."""
 
     force: bool = False
-    is_leaving: bool = False
+    is_removed_for_good: bool = False
     """Whether the actor will not be started again.
 
     It then also ends processes that would outlive the cluster.
@@ -99,7 +99,7 @@ class MessageBatch:
 class CarriedAddress:
     """The address of an actor that runs inside a carrier, the process that hosts many actors."""
 
-    process: ActorAddress
+    carrier_address: ActorAddress
     """The carrier's address."""
     name: str
 

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from quaestor_actors.core.member.state import SupervisedMember
     from quaestor_actors.core.tree.child_actors import ChildActor
 
-UNKNOWN = DisplayState.UNKNOWN.value
+UNKNOWN_MEMBER_STATE = DisplayState.UNKNOWN.value
 """The state that is shown for a member whose host or supervisor does not answer."""
 
 
@@ -189,7 +189,7 @@ class AgentView(WireMessage):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LocationView:
+class LocationUpdateView:
     """A balancer's report that a location has changed state, or that an xDS client rejected a resource."""
 
     service: str
@@ -476,7 +476,7 @@ def build_member_view(
         port=member.port,
         restarts=member.restarts,
         incarnation=member.incarnation,
-        failures=member.failures,
+        failures=member.consecutive_failures,
         failed_starts=member.failed_starts,
         failed_checks=member.failed_checks,
         check=member.check,
@@ -500,7 +500,9 @@ def mark_member_unknown(member: MemberView, silent_actor: str, *, since: float) 
     `silent_actor` is `its supervisor` or `the prober`.
     """
     reason = f"{silent_actor} does not answer; was {member.display_state.replace('_', ' ')}"
-    return replace(member, state=UNKNOWN, reason=reason, since=since, deadline=None, completed=False, beside="")
+    return replace(
+        member, state=UNKNOWN_MEMBER_STATE, reason=reason, since=since, deadline=None, completed=False, beside=""
+    )
 
 
 def _describe_second_process(member: SupervisedMember, successor: SupervisedMember) -> str:
@@ -512,7 +514,7 @@ def _describe_second_process(member: SupervisedMember, successor: SupervisedMemb
     where = f" ({where})" if successor.pid is not None else ""
     if successor.incarnation == member.incarnation and successor.fingerprint:
         return "a changed health check is tried on it"
-    if successor.incarnation < member.incarnation and not successor.wanted:
+    if successor.incarnation < member.incarnation and not successor.should_run:
         return f"its previous process{where} is {successor.state.value}"
     return f"its successor{where} is {successor.state.value}"
 

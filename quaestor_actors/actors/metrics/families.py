@@ -10,20 +10,20 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from quaestor_actors.actors.messages.view import UNKNOWN, HostView, LoadView, MemberView, TreeView
+from quaestor_actors.actors.messages.view import UNKNOWN_MEMBER_STATE, HostView, LoadView, MemberView, TreeView
 from quaestor_actors.adapters.machine.host_usage import HostUsage
-from quaestor_actors.adapters.members.session_usage import SessionTotal
+from quaestor_actors.adapters.members.session_usage import SessionUsageTotal
 from quaestor_actors.core.agent.restart_kind import RESTART_KINDS
-from quaestor_actors.core.etcd.space import SPACE_METRICS
+from quaestor_actors.core.etcd.space import SPACE_METRIC_DESCRIPTIONS
 from quaestor_actors.core.job.record import JobRunOutcome
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.metrics.counter_files import (
-    COUNTED_METHODS,
-    DISCOVER_BUCKETS,
-    EMPTY_ANSWERS_SLOT,
-    PROBE_BUCKETS,
-    SLOTS_PER_METHOD,
+    COUNTED_RPC_METHODS,
+    COUNTERS_PER_RPC_METHOD,
+    DISCOVER_LATENCY_BUCKETS,
+    EMPTY_ANSWER_COUNTER_INDEX,
+    PROBE_LATENCY_BUCKETS,
     build_discover_file_name,
     build_probes_file_name,
     build_restarts_file_name,
@@ -37,7 +37,7 @@ from quaestor_actors.core.metrics.exposition import (
 )
 from quaestor_actors.core.states import (
     ConfigurationOutcome,
-    HostPresence,
+    HostConnectionState,
     MemberState,
     StoreConnectionState,
 )
@@ -68,7 +68,7 @@ class HostMeasurements:
     loads: Sequence[LoadView] = ()
     """The loads of this host's members."""
     hosts: Sequence[HostView] = ()
-    usage: Mapping[int, SessionTotal] = field(default_factory=dict)
+    usage: Mapping[int, SessionUsageTotal] = field(default_factory=dict)
     """The CPU and memory usage of the members, by pid."""
     machine: HostUsage | None = None
     certificates: Mapping[str, tuple[float, float]] = field(default_factory=dict)
@@ -94,7 +94,7 @@ def build_metric_families(
         sample
         for agent in tree.agents
         if (counters := read_counters(build_probes_file_name(agent.agent)))
-        for sample in build_histogram_samples((("agent", agent.agent),), PROBE_BUCKETS, counters)
+        for sample in build_histogram_samples((("agent", agent.agent),), PROBE_LATENCY_BUCKETS, counters)
     ]
     yield MetricFamily(
         name="quaestor_probe_duration_seconds",
@@ -120,7 +120,7 @@ def _build_member_metrics(tree: TreeView, read_counters: CounterReader) -> Itera
         [
             MetricSample((("agent", agent.agent), ("state", state)), count[agent.agent, state])
             for agent in tree.agents
-            for state in (*(each.value for each in MemberState), UNKNOWN)
+            for state in (*(each.value for each in MemberState), UNKNOWN_MEMBER_STATE)
         ],
     )
     members = sorted(tree.members, key=lambda member: (member.agent, MemberName.parse(member.member).number))
@@ -225,7 +225,7 @@ def _build_usage_metrics(tree: TreeView, measurements: HostMeasurements) -> Iter
             "Total CPU time used on this host.",
             [MetricSample((), machine.cpu_s)],
         )
-        yield _build_gauge("quaestor_host_cpus", "CPUs of this host.", [MetricSample((), machine.cpus)])
+        yield _build_gauge("quaestor_host_cpus", "CPUs of this host.", [MetricSample((), machine.cpu_count)])
         yield _build_gauge(
             "quaestor_host_memory_bytes", "Memory of this host.", [MetricSample((), machine.memory_bytes)]
         )
@@ -268,9 +268,9 @@ def _build_cluster_metrics(tree: TreeView, measurements: HostMeasurements) -> It
         "quaestor_host_joined",
         "Whether this host reaches another host of the cluster: 1 or 0.",
         [
-            MetricSample((("host", host.name),), host.state == HostPresence.JOINED)
+            MetricSample((("host", host.name),), host.state == HostConnectionState.JOINED)
             for host in measurements.hosts
-            if host.state != HostPresence.HERE
+            if host.state != HostConnectionState.HERE
         ],
     )
     if tree.change is not None:
@@ -293,13 +293,18 @@ def _build_cluster_metrics(tree: TreeView, measurements: HostMeasurements) -> It
 def _build_balancer_metrics(tree: TreeView, read_counters: CounterReader) -> Iterator[MetricFamily]:
     frontends = [
         (name, read_counters(build_discover_file_name(int(number or 1))))
-        for name, is_frontend, number in ((actor.name, *_parse_frontend_name(actor.name)) for actor in tree.actors)
+        for name, is_frontend, number in (
+            (actor.name, *_parse_balancer_actor_name(actor.name)) for actor in tree.actors
+        )
         if is_frontend
     ]
     parts = [
-        ((("frontend", name), ("method", method)), counters[at * SLOTS_PER_METHOD : (at + 1) * SLOTS_PER_METHOD])
+        (
+            (("frontend", name), ("method", method)),
+            counters[at * COUNTERS_PER_RPC_METHOD : (at + 1) * COUNTERS_PER_RPC_METHOD],
+        )
         for name, counters in frontends
-        for at, method in enumerate(COUNTED_METHODS)
+        for at, method in enumerate(COUNTED_RPC_METHODS)
     ]
     yield MetricFamily(
         name="quaestor_discover_duration_seconds",
@@ -308,17 +313,17 @@ def _build_balancer_metrics(tree: TreeView, read_counters: CounterReader) -> Ite
         samples=[
             sample
             for labels, counters in parts
-            for sample in build_histogram_samples(labels, DISCOVER_BUCKETS, counters)
+            for sample in build_histogram_samples(labels, DISCOVER_LATENCY_BUCKETS, counters)
         ],
     )
     yield _build_counter(
         "quaestor_discover_empty_total",
         "Answers of the balancer without any location.",
-        [MetricSample(labels, _get_counter_value(counters, EMPTY_ANSWERS_SLOT)) for labels, counters in parts],
+        [MetricSample(labels, _get_counter_value(counters, EMPTY_ANSWER_COUNTER_INDEX)) for labels, counters in parts],
     )
 
 
-def _parse_frontend_name(actor: str) -> tuple[bool, str]:
+def _parse_balancer_actor_name(actor: str) -> tuple[bool, str]:
     name, _, number = actor.partition("/")
     return name == "balancer", number
 
@@ -343,7 +348,7 @@ def _build_registry_metrics(tree: TreeView) -> Iterator[MetricFamily]:
         [MetricSample((*store, ("state", state)), registry.state == state) for state in REGISTRY_STATES],
     )
     if registry.size_bytes is not None:
-        for field, text in SPACE_METRICS.items():
+        for field, text in SPACE_METRIC_DESCRIPTIONS.items():
             yield _build_gauge(f"quaestor_etcd_{field}", text, [MetricSample((), getattr(registry, field))])
         yield _build_gauge(
             "quaestor_etcd_space_low",

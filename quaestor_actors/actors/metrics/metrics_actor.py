@@ -27,23 +27,23 @@ from quaestor_actors.adapters.connections.metrics_server import MetricsServer, s
 from quaestor_actors.adapters.machine.host_usage import measure_host_usage
 from quaestor_actors.adapters.machine.mailbox import Mailbox
 from quaestor_actors.adapters.machine.package_version import get_package_version
-from quaestor_actors.adapters.members.session_usage import UsageTotals
+from quaestor_actors.adapters.members.session_usage import SessionTotalsMeter
 from quaestor_actors.adapters.records.counter_file import read_counters
 from quaestor_actors.core.diagnosis.certificates import CertificateFiles
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.metrics.exposition import CONTENT_TYPE, render_metrics
-from quaestor_actors.util.peers_directory import find_peers_directory, has_socket
+from quaestor_actors.util.peers_directory import find_peers_directory, has_control_socket
 
 if TYPE_CHECKING:
     from quaestor_actors.adapters.peers.group_metrics import GroupMetricsClient
 
-ANSWER_TIMEOUT_S = 3.0
+ROOT_ANSWER_TIMEOUT_S = 3.0
 """The seconds within which the root must return the cluster's state for a metrics page.
 
 Usually it takes milliseconds.
 """
 
-BALANCER_TIMEOUT_S = 1.0
+BALANCER_ANSWER_TIMEOUT_S = 1.0
 """The seconds for which a metrics page waits for the loads from a hanging balancer.
 
 After that, the page has no loads.
@@ -68,18 +68,18 @@ class MetricsActor(ProcessActor):
     def __init__(self) -> None:
         """Create the actor without a server; StartMetrics brings the specification."""
         super().__init__()
-        self._mailbox: Mailbox[MetricsRequested | BaseException] = self.env.make(Mailbox)
-        self._loop = self.env.make(LoopThread, name="metrics", on_crash=self._mailbox.post)
-        self._pending_page: asyncio.Future[str] | None = None
+        self._mailbox: Mailbox[MetricsRequested | BaseException] = self.env.create_adapter(Mailbox)
+        self._loop = self.env.create_adapter(LoopThread, name="metrics", on_crash=self._mailbox.post)
+        self._pending_metrics_page: asyncio.Future[str] | None = None
         """The future for the next metrics page, which all current HTTP clients wait for.
 
         Only the server's thread uses it.
         """
         self._last_request_number = 0
         """The number of the last request to the root."""
-        self._answers: dict[type, Any] = {}
+        self._replies_by_type: dict[type, Any] = {}
         """The replies received so far to the last request for the cluster's state, by message type."""
-        self._usage = UsageTotals()
+        self._usage = SessionTotalsMeter()
         self._peers_directory = find_peers_directory(os.environ)
         self._group_metrics: GroupMetricsClient | None = None
 
@@ -102,25 +102,27 @@ class MetricsActor(ProcessActor):
         """Handle a timer by retrying to open the port, or by publishing the metrics that have arrived so far."""
         if key == port_listener.WAKE_KEY:
             self._port_listener.listen()
-        elif StatusReply in self._answers:
-            self._publish_page()
+        elif StatusReply in self._replies_by_type:
+            self._publish_metrics_page()
         else:
-            self.wake_at("publish", self.env.clock() + BALANCER_TIMEOUT_S)
+            self.wake_at("publish", self.env.clock() + BALANCER_ANSWER_TIMEOUT_S)
 
     def _start(self, message: StartMetrics, sender: ActorAddress) -> None:
         self.begin(message.identity, sender)
         self._start_message = message
         self._build_info = BuildInfo(version=get_package_version(), python=platform.python_version())
-        self.watch(self._mailbox.fd, self._ask_root)
+        self.watch(self._mailbox.fd, self._request_cluster_state)
         self._loop.start()
         spec = message.spec
-        self._server = MetricsServer(host=spec.host, port=spec.port, content_type=CONTENT_TYPE, page=self._render_page)
+        self._server = MetricsServer(
+            host=spec.host, port=spec.port, content_type=CONTENT_TYPE, page=self._render_metrics_page
+        )
         address = f"http://{join_address(spec.host, spec.port)}/metrics"
         self._port_listener = PortListener(self, lambda: start_server(self._loop, self._server), address)
         self._port_listener.listen()
         self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
 
-    async def _render_page(self) -> str:
+    async def _render_metrics_page(self) -> str:
         """Return the complete metrics page, including the metrics of peer groups if there are any.
 
         This runs on the server's thread.
@@ -128,7 +130,7 @@ class MetricsActor(ProcessActor):
         return "".join(await asyncio.gather(self._request_tree_metrics(), self._render_group_metrics()))
 
     async def _render_group_metrics(self) -> str:
-        if not has_socket(self._peers_directory):
+        if not has_control_socket(self._peers_directory):
             return ""
         if self._group_metrics is None:
             # Imported only where a service has joined a group.
@@ -142,51 +144,51 @@ class MetricsActor(ProcessActor):
 
         The actor asks the root once for all clients that wait.
         """
-        if self._pending_page is None:
-            self._pending_page = asyncio.get_running_loop().create_future()
+        if self._pending_metrics_page is None:
+            self._pending_metrics_page = asyncio.get_running_loop().create_future()
             self._mailbox.post(MetricsRequested())
-        page = self._pending_page
+        page = self._pending_metrics_page
         try:
-            return await asyncio.wait_for(asyncio.shield(page), ANSWER_TIMEOUT_S)
+            return await asyncio.wait_for(asyncio.shield(page), ROOT_ANSWER_TIMEOUT_S)
         except TimeoutError:
             # The request or its answer is lost, so the next client sends a new request.
-            if self._pending_page is page:
-                self._pending_page = None
+            if self._pending_metrics_page is page:
+                self._pending_metrics_page = None
             raise
 
     def _resolve_pending_page(self, text: str) -> None:
-        page, self._pending_page = self._pending_page, None
+        page, self._pending_metrics_page = self._pending_metrics_page, None
         if page is not None and not page.done():
             page.set_result(text)
 
-    def _ask_root(self) -> None:
+    def _request_cluster_state(self) -> None:
         for item in self._mailbox.drain():
             if isinstance(item, BaseException):
                 raise item
             self._last_request_number += 1
-            self._answers = {}
+            self._replies_by_type = {}
             request_id = str(self._last_request_number)
             self.send(self.parent, StatusRequest(request_id=request_id))
             self.send(self.parent, LoadsRequest(request_id=request_id))
             # The states of the hosts alone: each of them has metrics of its own.
             self.send(self.parent, HostsRequest(request_id=request_id, asks=()))
-            self.wake_at("publish", self.env.clock() + BALANCER_TIMEOUT_S)
+            self.wake_at("publish", self.env.clock() + BALANCER_ANSWER_TIMEOUT_S)
 
     def _handle_answer(self, answer: StatusReply | LoadsReply | HostsReply) -> None:
         if answer.request_id != str(self._last_request_number):
             return
-        self._answers[type(answer)] = answer
-        if self._answers.keys() == {StatusReply, LoadsReply, HostsReply}:
-            self._publish_page()
+        self._replies_by_type[type(answer)] = answer
+        if self._replies_by_type.keys() == {StatusReply, LoadsReply, HostsReply}:
+            self._publish_metrics_page()
 
-    def _publish_page(self) -> None:
+    def _publish_metrics_page(self) -> None:
         self.wake_at("publish", None)
         text = self._render_tree_metrics()
         self._loop.post(lambda: self._resolve_pending_page(text))
 
     def _render_tree_metrics(self) -> str:
-        tree = self._answers[StatusReply].tree
-        loads, hosts = self._answers.get(LoadsReply), self._answers.get(HostsReply)
+        tree = self._replies_by_type[StatusReply].tree
+        loads, hosts = self._replies_by_type.get(LoadsReply), self._replies_by_type.get(HostsReply)
         found = HostMeasurements(
             loads=() if loads is None else loads.loads,
             hosts=() if hosts is None else hosts.hosts,
@@ -205,7 +207,7 @@ def _read_certificate_validities(certificates: tuple[CertificateFiles, ...]) -> 
     if not certificates:
         return {}
     # Imported late, because it takes memory that a cluster without TLS does not need.
-    from quaestor_actors.util.certificate_times import read_validity  # noqa: PLC0415
+    from quaestor_actors.util.certificate_times import read_validity_period  # noqa: PLC0415
 
-    found = ((chain, read_validity(chain, key)) for chain, key in certificates)
+    found = ((chain, read_validity_period(chain, key)) for chain, key in certificates)
     return {chain: (times[0].timestamp(), times[1].timestamp()) for chain, times in found if times is not None}

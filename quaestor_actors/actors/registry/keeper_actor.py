@@ -11,17 +11,17 @@ from typing import Any
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import ProcessActor
-from quaestor_actors.actors.messages.keeper import EtcdWaitReported, RestartEtcd, StartKeeper
+from quaestor_actors.actors.messages.keeper import EtcdUnavailabilityReported, RestartEtcd, StartKeeper
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.machine.mailbox import Mailbox
 from quaestor_actors.adapters.members.launching import look_up_account
 from quaestor_actors.core.agent.launch import build_launch_spec
-from quaestor_actors.core.etcd.agent import read_flags
-from quaestor_actors.core.etcd.flags import has_cookie_tls
+from quaestor_actors.core.etcd.agent import read_etcd_flags
+from quaestor_actors.core.etcd.flags import uses_cookie_certificates
 from quaestor_actors.errors import SpawnError
 
-USER_POLL_INTERVAL_S = 5.0
+ACCOUNT_POLL_INTERVAL_S = 5.0
 
 
 class KeeperActor(ProcessActor):
@@ -33,8 +33,10 @@ class KeeperActor(ProcessActor):
     def __init__(self) -> None:
         """Create the actor, which stays idle until `StartKeeper` brings its settings."""
         super().__init__()
-        self._mailbox: Mailbox[EtcdWaitReported | RestartEtcd | BaseException] = self.env.make(Mailbox)
-        self._loop = self.env.make(LoopThread, name="keeper", on_crash=self._mailbox.post)
+        self._mailbox: Mailbox[EtcdUnavailabilityReported | RestartEtcd | BaseException] = self.env.create_adapter(
+            Mailbox
+        )
+        self._loop = self.env.create_adapter(LoopThread, name="keeper", on_crash=self._mailbox.post)
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
         """Handle messages of the root."""
@@ -65,26 +67,28 @@ class KeeperActor(ProcessActor):
         # Imported only in this process, because they take 4 MB.
         from quaestor_actors.adapters.etcd.members import EtcdAdminClient  # noqa: PLC0415
         from quaestor_actors.adapters.keeper.cluster_etcd import parse_local_etcd, parse_upkeep_rules  # noqa: PLC0415
-        from quaestor_actors.adapters.keeper.cluster_hosts import ClusterHosts  # noqa: PLC0415
+        from quaestor_actors.adapters.keeper.cluster_hosts import ClusterEtcdHostsClient  # noqa: PLC0415
         from quaestor_actors.adapters.keeper.maintenance import EtcdMaintainer  # noqa: PLC0415
         from quaestor_actors.adapters.keeper.member_repair import MembershipMaintainer  # noqa: PLC0415
 
-        flags, spec = read_flags(message.agent), message.store
+        flags, spec = read_etcd_flags(message.agent), message.store
         directory = Path(message.agent.working_directory or ".")
         kept, rules = (
-            parse_local_etcd(flags, directory=directory, owner=await _find_owner(message)),
+            parse_local_etcd(flags, directory=directory, owner=await _wait_for_etcd_account(message)),
             parse_upkeep_rules(flags),
         )
         own = replace(spec, endpoints=spec.endpoints[:1])
         store = EtcdAdminClient(own, environ=os.environ, log=self.log.getChild("etcd"))
-        others = ClusterHosts(kept, spec, rules, environ=os.environ, has_cookie=has_cookie_tls(flags))
+        others = ClusterEtcdHostsClient(
+            kept, spec, rules, environ=os.environ, has_cookie=uses_cookie_certificates(flags)
+        )
         care = EtcdMaintainer(store, rules)
-        care.members = MembershipMaintainer(
+        care.membership_maintainer = MembershipMaintainer(
             kept,
             store,
             others,
             restart=lambda reason: self._mailbox.post(RestartEtcd(reason=reason)),
-            report=lambda reason: self._mailbox.post(EtcdWaitReported(reason=reason)),
+            report=lambda reason: self._mailbox.post(EtcdUnavailabilityReported(reason=reason)),
         )
         try:
             await care.run()
@@ -93,7 +97,7 @@ class KeeperActor(ProcessActor):
             await store.close()
 
 
-async def _find_owner(message: StartKeeper) -> tuple[int, int] | None:
+async def _wait_for_etcd_account(message: StartKeeper) -> tuple[int, int] | None:
     """Wait until etcd's Unix user and group exist, and return their ids.
 
     Return None if they are this process's own.
@@ -103,6 +107,6 @@ async def _find_owner(message: StartKeeper) -> tuple[int, int] | None:
             account = look_up_account(build_launch_spec(message.agent, 1))
         except SpawnError:
             # etcd does not start either, and its member shows why.
-            await asyncio.sleep(USER_POLL_INTERVAL_S)
+            await asyncio.sleep(ACCOUNT_POLL_INTERVAL_S)
         else:
             return None if account is None or account.is_current_user else (account.uid, account.gid)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.core.location import ClientTls, Location
-from quaestor_actors.util.peers_directory import find_peers_directory, has_socket
+from quaestor_actors.util.peers_directory import find_peers_directory, has_control_socket
 
 if TYPE_CHECKING:
     from quaestor_actors.adapters.peers.joined_services import GroupService, GroupServiceSubscription
@@ -26,8 +26,8 @@ SERVICE_RETENTION_S = 10.0
 Its members then join again.
 """
 
-POLL_KEY = "look for the peers daemon"
-FORGET_KEY = "forget services of the previous peers daemon"
+DAEMON_POLL_WAKE_KEY = "look for the peers daemon"
+FORGET_SERVICES_WAKE_KEY = "forget services of the previous peers daemon"
 
 
 class PeerServices:
@@ -39,7 +39,7 @@ class PeerServices:
         `poll_daemon` starts polling for it.
 
         Args:
-            owner: the registry. It calls `wake` with the keys POLL_KEY and FORGET_KEY.
+            owner: the registry. It calls `handle_wakeup` with the keys POLL_KEY and FORGET_KEY.
             tls: how clients connect to services by TLS, by service name.
             on_change: called after each change of `services`.
         """
@@ -63,9 +63,9 @@ class PeerServices:
         """Whether the registry is connected to a peers daemon, which then soon sends its list of services."""
         return self._connection is not None
 
-    def wake(self, key: str) -> None:
+    def handle_wakeup(self, key: str) -> None:
         """Handle a timer by polling for the peers daemon, or by dropping the services of one that has ended."""
-        if key == POLL_KEY:
+        if key == DAEMON_POLL_WAKE_KEY:
             self.poll_daemon()
         else:
             self._previous_services = {}
@@ -73,10 +73,10 @@ class PeerServices:
 
     def poll_daemon(self) -> None:
         """Connect to the peers daemon if it is running, or else schedule another attempt."""
-        if has_socket(self._directory):
+        if has_control_socket(self._directory):
             self._connect()
         if self._connection is None:
-            self._owner.wake_at(POLL_KEY, self._owner.env.clock() + POLL_INTERVAL_S)
+            self._owner.wake_at(DAEMON_POLL_WAKE_KEY, self._owner.env.clock() + POLL_INTERVAL_S)
 
     def close(self) -> None:
         """Close the connection to the daemon, if there is one."""
@@ -90,7 +90,7 @@ class PeerServices:
         from quaestor_actors.adapters.peers.joined_services import GroupServiceSubscription  # noqa: PLC0415
 
         try:
-            self._connection = self._owner.env.make(GroupServiceSubscription, self._directory, self._tls)
+            self._connection = self._owner.env.create_adapter(GroupServiceSubscription, self._directory, self._tls)
         except (FileNotFoundError, ConnectionRefusedError):
             # The daemon has just ended.
             return
@@ -120,8 +120,8 @@ class PeerServices:
         now = self._owner.env.clock()
         if self._current_services:
             self._previous_services, self._current_services = self.services, {}
-            self._owner.wake_at(FORGET_KEY, now + SERVICE_RETENTION_S)
-        self._owner.wake_at(POLL_KEY, now + POLL_INTERVAL_S)
+            self._owner.wake_at(FORGET_SERVICES_WAKE_KEY, now + SERVICE_RETENTION_S)
+        self._owner.wake_at(DAEMON_POLL_WAKE_KEY, now + POLL_INTERVAL_S)
 
     def _warn_once(self, problem: str) -> None:
         """Log a warning, unless it equals the previous one."""

@@ -23,26 +23,26 @@ from quaestor_actors.actors.carrier import CarriedActor
 from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest
 from quaestor_actors.actors.messages.operator import RegistryReply
 from quaestor_actors.actors.messages.registry import (
-    STATIC_OWNER,
+    STATIC_REGISTRATIONS_OWNER,
     AnnounceRegistrations,
     DeregisterLocations,
-    FollowRegistry,
     ListRegistrations,
     RegisterLocations,
     RegistryChanged,
-    RegistryReported,
+    RegistryStatusReported,
     StartRegistry,
+    SubscribeToRegistry,
 )
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
 from quaestor_actors.actors.messages.view import RegistrationView, RegistryView
-from quaestor_actors.actors.registry.peer_services import FORGET_KEY, POLL_KEY, PeerServices
+from quaestor_actors.actors.registry.peer_services import DAEMON_POLL_WAKE_KEY, FORGET_SERVICES_WAKE_KEY, PeerServices
 from quaestor_actors.adapters.etcd.inline_store import InlineStoreRunner
 from quaestor_actors.adapters.etcd.memory import MemoryStore
 from quaestor_actors.adapters.etcd.store_thread import StoreThread
 from quaestor_actors.adapters.machine.mailbox import Mailbox
 from quaestor_actors.adapters.records.lease_file import LeaseFile, SavedLease
 from quaestor_actors.adapters.records.takeovers import may_adopt_lease
-from quaestor_actors.core.etcd.space import DatabaseSpace, SpaceRules, describe_shortage
+from quaestor_actors.core.etcd.space import DatabaseSpace, EtcdQuotaSettings, describe_space_warning
 from quaestor_actors.core.location import Location, Registration, join_address
 from quaestor_actors.core.registry import local_registry, location_key, registrar, store_followers
 from quaestor_actors.core.registry.local_registry import LocalRegistry
@@ -51,39 +51,39 @@ from quaestor_actors.core.registry.registrar import classify_store_state
 from quaestor_actors.core.registry.registrar_state import (
     Event,
     LogWarning,
-    NotifyFollowers,
+    NotifySubscribers,
     OwnRegistrationsChanged,
     OwnRegistrationsComplete,
-    RegistrarRules,
+    RegistrarSettings,
     RegistrarState,
 )
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.states import StoreConnectionState
 from quaestor_actors.core.store import NO_LEASE
-from quaestor_actors.core.store_requests import ClockAdvanced, compute_refresh_interval_s
+from quaestor_actors.core.store_requests import ClockAdvanced, compute_lease_renewal_interval_s
 
-WAIT_FOR_OWNERS_S = 5.0
+AGENT_ANNOUNCEMENT_TIMEOUT_S = 5.0
 """The seconds that a starting registry waits for the next agent to announce its registrations.
 
 After that, it continues without the rest.
 """
 
-WAIT_FOR_EACH_OWNER_S = 0.05
+EXTRA_WAIT_PER_MISSING_AGENT_S = 0.05
 """The extra seconds that a starting registry waits for each agent that has not announced itself yet.
 
 Hundreds of supervisors share the CPUs.
 """
 
-MAX_LOGGED_OWNERS = 3
+MAX_LOGGED_MISSING_AGENTS = 3
 """The maximum number of agents that the warning about missing registrations names."""
 
-LAST_WRITES_TIMEOUT_S = 1.0
+SHUTDOWN_WRITE_TIMEOUT_S = 1.0
 """The seconds for which a stopping registry waits for its pending writes to the store."""
 
 MIN_REPORT_INTERVAL_S = 0.5
 """The minimum seconds between two status reports to the root, unless the store's state changes."""
 
-MEMORY_REFRESH_S = 5.0
+MEMORY_LEASE_REFRESH_INTERVAL_S = 5.0
 """The seconds between two renewals of the lease in the in-memory store.
 
 That store cannot be lost, so the interval is long.
@@ -93,7 +93,7 @@ MAX_REGISTRATIONS_PER_MESSAGE = 2000
 """The maximum number of registrations in one message, which keeps it well below the largest frame."""
 
 
-PEERS_OWNER = "groups of services"
+PEER_SERVICES_OWNER = "groups of services"
 """The owner name under which the services of peer group members are registered."""
 
 
@@ -114,17 +114,17 @@ class _RegistryActorBase(TreeActor):
         self._owner_epochs: dict[str, int] = {}
         self._own_registrations: dict[Location, Registration] = {}
         self._registrar = RegistrarState()
-        self._rules = RegistrarRules()
-        self._store_events: Mailbox[Event | DatabaseSpace | BaseException] = self.env.make(Mailbox)
-        self._followers: list[ActorAddress] = []
-        self._list_requests: list[ListRegistrations] = []
+        self._rules = RegistrarSettings()
+        self._store_events: Mailbox[Event | DatabaseSpace | BaseException] = self.env.create_adapter(Mailbox)
+        self._subscribers: list[ActorAddress] = []
+        self._pending_list_requests: list[ListRegistrations] = []
         self._reported_view: RegistryView | None = None
-        self._has_save_failed = False
+        self._has_lease_save_failed = False
         """Whether the last attempt to save the lease has failed, so that the failure is logged only once."""
         self._is_report_scheduled = False
         self._store_name = ""
         self._etcd_space: DatabaseSpace | None = None
-        self._space_rules = SpaceRules()
+        self._space_rules = EtcdQuotaSettings()
         self._is_stopping = False
         self._has_ended = False
 
@@ -133,27 +133,36 @@ class _RegistryActorBase(TreeActor):
         match message:
             case StartRegistry():
                 self._start(message, sender)
-            case AnnounceRegistrations() | RegisterLocations() | DeregisterLocations() if self._is_out_of_date(message):
+            case AnnounceRegistrations() | RegisterLocations() | DeregisterLocations() if (
+                self._is_from_replaced_supervisor(message)
+            ):
                 self.log.info("ignoring a supervisor of %s that was replaced meanwhile", message.owner)
             case AnnounceRegistrations():
                 self._handle_announcement(message)
             case RegisterLocations():
-                self._set_registry(local_registry.register(self._registry, message.owner, message.registrations))
+                self._update_local_registry(
+                    local_registry.register(self._registry, message.owner, message.registrations)
+                )
             case DeregisterLocations():
-                self._set_registry(local_registry.deregister(self._registry, message.owner, message.registrations))
-            case FollowRegistry():
-                self._add_follower(message.follower)
+                self._update_local_registry(
+                    local_registry.deregister(self._registry, message.owner, message.registrations)
+                )
+            case SubscribeToRegistry():
+                self._add_subscriber(message.follower)
             case ListRegistrations():
-                self._list_requests.append(message)
+                self._pending_list_requests.append(message)
                 self._answer_list_requests()
             case OffersRequest():
                 now = self.env.clock()
-                objections = (store_followers.find_objection(self._registrar, each, now) for each in message.questions)
+                objections = (
+                    store_followers.explain_unpropagated_location(self._registrar, each, now)
+                    for each in message.questions
+                )
                 self.send(sender, OffersReply(request_id=message.request_id, objections=tuple(objections)))
             case StopActor():
                 self._is_stopping = True
-                self.wake_at("last writes", self.env.clock() + LAST_WRITES_TIMEOUT_S)
-                self._end_if_written()
+                self.wake_at("last writes", self.env.clock() + SHUTDOWN_WRITE_TIMEOUT_S)
+                self._finish_stop_if_writes_done()
             case _:
                 self.log.warning("unexpected message %s", type(message).__name__)
 
@@ -164,26 +173,26 @@ class _RegistryActorBase(TreeActor):
                 self._apply_event(ClockAdvanced())
             case "owners":
                 missing = sorted(self._registry.awaited_owners)
-                others = len(missing) - MAX_LOGGED_OWNERS
+                others = len(missing) - MAX_LOGGED_MISSING_AGENTS
                 self.log.warning(
                     "%s%s did not announce any registrations in time; continuing without them",
-                    ", ".join(missing[:MAX_LOGGED_OWNERS]),
+                    ", ".join(missing[:MAX_LOGGED_MISSING_AGENTS]),
                     f" and {others} more" if others > 0 else "",
                 )
-                self._set_registry(local_registry.give_up_waiting(self._registry))
+                self._update_local_registry(local_registry.stop_waiting_for_owners(self._registry))
             case "report":
                 self._is_report_scheduled = False
                 self._report_status(force=True)
             case "last writes":
-                self._end()
-            case _ if key in {POLL_KEY, FORGET_KEY}:
-                self._peers.wake(key)
+                self._finish_stop()
+            case _ if key in {DAEMON_POLL_WAKE_KEY, FORGET_SERVICES_WAKE_KEY}:
+                self._peers.handle_wakeup(key)
             case _:
                 raise ValueError(f"there is no deadline {key}")
 
     def _start(self, message: StartRegistry, sender: ActorAddress) -> None:
         self.watch(self._store_events.fd, self._handle_store_events)
-        self._rules = _build_rules(message)
+        self._rules = _build_registrar_rules(message)
         self._lease_file = LeaseFile(message.directory) if message.stores else None
         self._saved_lease: SavedLease | None = None
         self._registrar = self._restore_registrar(
@@ -193,16 +202,22 @@ class _RegistryActorBase(TreeActor):
         self._other_hosts = {host.address: f"host {host.name}" for host in message.other_hosts}
         self._store = self._make_store(message)
         self._store.start()
-        self._space_rules = message.space_rules
+        self._space_rules = message.etcd_space_rules
         if isinstance(self._store, StoreThread):
             self._store.spawn(partial(self._monitor_etcd_space, message.stores))
-        self._wait_for_owners(len(message.awaited_owners))
+        self._schedule_announcement_timeout(len(message.awaited_owners))
         self._peers = PeerServices(self, tls=message.tls, on_change=self._on_peer_services_changed)
         self._peers.poll_daemon()
-        others = {STATIC_OWNER, PEERS_OWNER} if self._peers.is_connected else {STATIC_OWNER}
+        others = (
+            {STATIC_REGISTRATIONS_OWNER, PEER_SERVICES_OWNER}
+            if self._peers.is_connected
+            else {STATIC_REGISTRATIONS_OWNER}
+        )
         self._registry = LocalRegistry(awaited_owners=message.awaited_owners | others)
         static = () if message.stores else message.static_registrations
-        self._set_registry(local_registry.replace_registrations(self._registry, STATIC_OWNER, static))
+        self._update_local_registry(
+            local_registry.replace_registrations(self._registry, STATIC_REGISTRATIONS_OWNER, static)
+        )
         self._apply_event(ClockAdvanced())
         self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
 
@@ -225,19 +240,21 @@ class _RegistryActorBase(TreeActor):
     def _make_store(self, message: StartRegistry) -> StoreThread | InlineStoreRunner:
         post = self._store_events.post
         if not message.stores:
-            memory = self.env.make(MemoryStore)
-            return self.env.make(InlineStoreRunner, memory, prefix=location_key.PREFIX, on_event=post, on_crash=post)
+            memory = self.env.create_adapter(MemoryStore)
+            return self.env.create_adapter(
+                InlineStoreRunner, memory, prefix=location_key.PREFIX, on_event=post, on_crash=post
+            )
         # Imported only where it is needed, because it takes 4 MB.
         from quaestor_actors.adapters.etcd.store import EtcdStore  # noqa: PLC0415
 
         # An etcd that answers later than the next request is due hangs, and the next endpoint is better.
-        timeout_s = self._rules.refresh_s
+        timeout_s = self._rules.refresh_interval_s
         stores = [
-            self.env.make(EtcdStore, spec, environ=os.environ, log=self.log, keep_alive_timeout_s=timeout_s)
+            self.env.create_adapter(EtcdStore, spec, environ=os.environ, log=self.log, keep_alive_timeout_s=timeout_s)
             for spec in message.stores
         ]
         owner = LeaseOwner(cluster=self.identity.cluster, host=socket.gethostname(), pid=os.getpid())
-        return self.env.make(
+        return self.env.create_adapter(
             StoreThread,
             stores,
             prefix=location_key.PREFIX,
@@ -251,37 +268,41 @@ class _RegistryActorBase(TreeActor):
 
         This runs on the store's thread.
         """
-        from quaestor_actors.adapters.etcd.space import SpaceReader  # noqa: PLC0415 - like `EtcdStore`
+        from quaestor_actors.adapters.etcd.space import DatabaseSizeReader  # noqa: PLC0415 - like `EtcdStore`
 
-        await SpaceReader(stores, self._space_rules, environ=os.environ).report_changes(self._store_events.post)
+        await DatabaseSizeReader(stores, self._space_rules, environ=os.environ).report_changes(self._store_events.post)
 
     # Registrations of this machine
 
     def _handle_announcement(self, message: AnnounceRegistrations) -> None:
         found = local_registry.replace_registrations(self._registry, message.owner, message.registrations)
-        if PEERS_OWNER not in found.awaited_owners:
+        if PEER_SERVICES_OWNER not in found.awaited_owners:
             # The owner may have given up a location at which a member of a group serves.
             found = self._with_peer_services(found)
-        self._set_registry(found)
+        self._update_local_registry(found)
         if found.awaited_owners:
-            self._wait_for_owners(len(found.awaited_owners))
+            self._schedule_announcement_timeout(len(found.awaited_owners))
 
-    def _wait_for_owners(self, missing: int) -> None:
-        self.wake_at("owners", self.env.clock() + WAIT_FOR_OWNERS_S + WAIT_FOR_EACH_OWNER_S * missing)
+    def _schedule_announcement_timeout(self, missing: int) -> None:
+        self.wake_at(
+            "owners", self.env.clock() + AGENT_ANNOUNCEMENT_TIMEOUT_S + EXTRA_WAIT_PER_MISSING_AGENT_S * missing
+        )
 
     def _on_peer_services_changed(self) -> None:
-        self._set_registry(self._with_peer_services(self._registry))
+        self._update_local_registry(self._with_peer_services(self._registry))
 
     def _with_peer_services(self, registry: LocalRegistry) -> LocalRegistry:
         found = [each.registration for each in self._peers.services.values()]
-        return local_registry.replace_unclaimed_registrations(registry, PEERS_OWNER, found)
+        return local_registry.replace_unclaimed_registrations(registry, PEER_SERVICES_OWNER, found)
 
-    def _is_out_of_date(self, message: AnnounceRegistrations | RegisterLocations | DeregisterLocations) -> bool:
+    def _is_from_replaced_supervisor(
+        self, message: AnnounceRegistrations | RegisterLocations | DeregisterLocations
+    ) -> bool:
         newest = self._owner_epochs.get(message.owner, 0)
         self._owner_epochs[message.owner] = max(newest, message.epoch)
         return message.epoch < newest
 
-    def _set_registry(self, found: LocalRegistry) -> None:
+    def _update_local_registry(self, found: LocalRegistry) -> None:
         self._registry = found
         after = {location: entry.registration for location, entry in found.entries.items()}
         before, self._own_registrations = self._own_registrations, after
@@ -289,7 +310,7 @@ class _RegistryActorBase(TreeActor):
         removed = tuple(location for location in before if location not in after)
         if added or removed:
             self._apply_event(OwnRegistrationsChanged(added_registrations=added, removed_locations=removed))
-        if found.is_complete and not self._registrar.is_complete:
+        if found.is_complete and not self._registrar.has_all_own_registrations:
             self.wake_at("owners", None)
             self._apply_event(OwnRegistrationsComplete())
 
@@ -310,8 +331,8 @@ class _RegistryActorBase(TreeActor):
         self._registrar, effects = registrar.decide(self._registrar, event, now, self._rules)
         for effect in effects:
             match effect:
-                case NotifyFollowers():
-                    self._notify_followers(effect, self._followers)
+                case NotifySubscribers():
+                    self._notify_subscribers(effect, self._subscribers)
                 case LogWarning():
                     self.log.warning("%s", effect.text)
                 case _:
@@ -321,7 +342,7 @@ class _RegistryActorBase(TreeActor):
         self._answer_list_requests()
         self._report_status(force=False)
         if self._is_stopping:
-            self._end_if_written()
+            self._finish_stop_if_writes_done()
 
     def _save_lease(self) -> None:
         if self._lease_file is None or self._registrar.lease == NO_LEASE:
@@ -337,23 +358,24 @@ class _RegistryActorBase(TreeActor):
             self._lease_file.save(found)
         except OSError as error:
             # After a crash, the next registry takes a new lease, and outdated keys stay until this one ends.
-            if not self._has_save_failed:
+            if not self._has_lease_save_failed:
                 self.log.error("cannot save the lease: %s", error.strerror or error)  # noqa: TRY400 - a full disk is no bug
-            self._has_save_failed = True
+            self._has_lease_save_failed = True
         else:
-            self._has_save_failed = False
+            self._has_lease_save_failed = False
 
     # Followers
 
-    def _add_follower(self, follower: ActorAddress) -> None:
-        self._followers = [known for known in self._followers if known != follower]
-        self._followers.append(follower)
+    def _add_subscriber(self, follower: ActorAddress) -> None:
+        self._subscribers = [known for known in self._subscribers if known != follower]
+        self._subscribers.append(follower)
         if self._registrar.view is not None:
-            self._notify_followers(
-                NotifyFollowers(is_snapshot=True, added_registrations=tuple(self._registrar.view.values())), [follower]
+            self._notify_subscribers(
+                NotifySubscribers(is_snapshot=True, added_registrations=tuple(self._registrar.view.values())),
+                [follower],
             )
 
-    def _notify_followers(self, notification: NotifyFollowers, followers: list[ActorAddress]) -> None:
+    def _notify_subscribers(self, notification: NotifySubscribers, followers: list[ActorAddress]) -> None:
         parts = [
             notification.added_registrations[at : at + MAX_REGISTRATIONS_PER_MESSAGE]
             for at in range(0, len(notification.added_registrations), MAX_REGISTRATIONS_PER_MESSAGE)
@@ -362,8 +384,8 @@ class _RegistryActorBase(TreeActor):
             is_first = number == 1
             change = RegistryChanged(
                 is_snapshot=notification.is_snapshot and is_first,
-                added=added,
-                removed=notification.removed_locations if is_first else (),
+                added_registrations=added,
+                removed_locations=notification.removed_locations if is_first else (),
                 has_more_parts=number < len(parts),
             )
             for follower in followers:
@@ -372,7 +394,7 @@ class _RegistryActorBase(TreeActor):
     # Status reports
 
     def _report_status(self, *, force: bool) -> None:
-        view, before = self._build_view(), self._reported_view
+        view, before = self._build_registry_view(), self._reported_view
         if before is not None and before.state == view.state:
             view = replace(view, since=before.since)
             if view == before:
@@ -383,9 +405,9 @@ class _RegistryActorBase(TreeActor):
                     self.wake_at("report", self.env.clock() + MIN_REPORT_INTERVAL_S)
                 return
         self._reported_view = view
-        self.send(self.parent, RegistryReported(view=view))
+        self.send(self.parent, RegistryStatusReported(view=view))
 
-    def _build_view(self) -> RegistryView:
+    def _build_registry_view(self) -> RegistryView:
         state = self._registrar
         store = classify_store_state(state, self.env.clock())
         reason = (
@@ -403,17 +425,17 @@ class _RegistryActorBase(TreeActor):
         )
         if self._etcd_space is None:
             return view
-        shortage = describe_shortage(self._etcd_space, is_managed=self._space_rules.is_managed)
+        shortage = describe_space_warning(self._etcd_space, is_managed=self._space_rules.is_managed)
         return replace(view, **asdict(self._etcd_space), space_warning="; ".join(shortage or ()))
 
     def _answer_list_requests(self) -> None:
         view = self._registrar.view
-        if view is None or not self._list_requests:
+        if view is None or not self._pending_list_requests:
             return
         views = tuple(self._build_registration_view(each) for each in sorted(view.values(), key=_get_service_sort_key))
-        for request in self._list_requests:
+        for request in self._pending_list_requests:
             self.send(request.reply_to, RegistryReply(request_id=request.request_id, registrations=views))
-        self._list_requests.clear()
+        self._pending_list_requests.clear()
 
     def _build_registration_view(self, registration: Registration) -> RegistrationView:
         location = registration.location
@@ -434,17 +456,17 @@ class _RegistryActorBase(TreeActor):
             # This host knows only its own entries, and where the others are.
             unknown = "another host or cluster" if self._other_hosts else "outside this cluster"
             return self._other_hosts.get(location.host_name, unknown)
-        if entry.owner == PEERS_OWNER:
+        if entry.owner == PEER_SERVICES_OWNER:
             return self._peers.services[location].member
         return f"{entry.owner} of {self.identity.cluster}"
 
     # Stopping
 
-    def _end_if_written(self) -> None:
+    def _finish_stop_if_writes_done(self) -> None:
         if self._registrar.last_error is not None or not (self._registrar.dirty_keys or self._registrar.is_writing):
-            self._end()
+            self._finish_stop()
 
-    def _end(self) -> None:
+    def _finish_stop(self) -> None:
         if self._has_ended:
             return
         self._has_ended = True
@@ -464,7 +486,7 @@ class RegistryActor(_RegistryActorBase, ProcessActor):
         super().receive(message, sender)
 
 
-class CarriedRegistry(_RegistryActorBase, CarriedActor):
+class CarriedRegistryActor(_RegistryActorBase, CarriedActor):
     """A registry actor that runs in the process of a carrier, when no etcd is used."""
 
     def on_exit(self) -> None:
@@ -477,12 +499,12 @@ class CarriedRegistry(_RegistryActorBase, CarriedActor):
         self._store_events.close()
 
 
-def _build_rules(message: StartRegistry) -> RegistrarRules:
+def _build_registrar_rules(message: StartRegistry) -> RegistrarSettings:
     if not message.stores:
-        return RegistrarRules(refresh_s=MEMORY_REFRESH_S)
+        return RegistrarSettings(refresh_interval_s=MEMORY_LEASE_REFRESH_INTERVAL_S)
     # The lease has to suit any store, because the first one that answers is used.
     ttl_s = min(store.lease_ttl_s for store in message.stores)
-    return RegistrarRules(ttl_s=ttl_s, refresh_s=compute_refresh_interval_s(ttl_s), tls=message.tls)
+    return RegistrarSettings(ttl_s=ttl_s, refresh_interval_s=compute_lease_renewal_interval_s(ttl_s), tls=message.tls)
 
 
 def _get_service_sort_key(registration: Registration) -> tuple[str, str, int]:

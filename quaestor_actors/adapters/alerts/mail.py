@@ -11,13 +11,13 @@ from email.policy import SMTP
 from email.utils import formatdate, make_msgid
 from hashlib import sha256
 
-from quaestor_actors.adapters.alerts.outcome import NotSentError
+from quaestor_actors.adapters.alerts.outcome import AlertNotSentError
 from quaestor_actors.core.alerts.message import AlertMessage
 from quaestor_actors.core.alerts.placeholders import fill_placeholders
 from quaestor_actors.core.spec import MailSpec
 
-TIMEOUT_S = 15.0
-TLS_PORT = 465
+SMTP_TIMEOUT_S = 15.0
+SMTP_IMPLICIT_TLS_PORT = 465
 """The SMTP port on which TLS begins with the connection, without STARTTLS (RFC 8314)."""
 
 
@@ -25,7 +25,7 @@ def send_mail(mail: MailSpec, message: AlertMessage, secrets: Mapping[str, str])
     """Send an alert as a plain-text mail, and return a description of any recipients that were refused.
 
     Raises:
-        NotSentError: the server does not answer, or refuses it for everybody.
+        AlertNotSentError: the server does not answer, or refuses it for everybody.
     """
     try:
         with _connect(mail) as server:
@@ -34,15 +34,15 @@ def send_mail(mail: MailSpec, message: AlertMessage, secrets: Mapping[str, str])
             return _describe_refused_recipients(server.send_message(compose_mail(mail, message)))
     except UnicodeEncodeError:
         # Its text would quote a character of the password, and that character's position.
-        raise NotSentError(
+        raise AlertNotSentError(
             "the user, the password or the host has a letter beyond ASCII, which cannot be sent"
         ) from None
     except smtplib.SMTPRecipientsRefused as error:
-        raise NotSentError(_describe_refused_recipients(error.recipients)) from error
+        raise AlertNotSentError(_describe_refused_recipients(error.recipients)) from error
     except smtplib.SMTPResponseException as error:
-        raise NotSentError(f"SMTP {error.smtp_code}: {_decode_reply(error.smtp_error)}") from error
+        raise AlertNotSentError(f"SMTP {error.smtp_code}: {_decode_reply(error.smtp_error)}") from error
     except (OSError, smtplib.SMTPException) as error:
-        raise NotSentError(f"{mail.host}: {error or type(error).__name__}") from error
+        raise AlertNotSentError(f"{mail.host}: {error or type(error).__name__}") from error
 
 
 def compose_mail(mail: MailSpec, message: AlertMessage) -> EmailMessage:
@@ -64,9 +64,9 @@ def compose_mail(mail: MailSpec, message: AlertMessage) -> EmailMessage:
 def _connect(mail: MailSpec) -> smtplib.SMTP:
     """Connect to the SMTP server with TLS, which only a server on this machine may go without."""
     host, port, context = mail.host, mail.port, ssl.create_default_context()
-    if port == TLS_PORT:
-        return smtplib.SMTP_SSL(host, port, timeout=TIMEOUT_S, context=context)
-    server = smtplib.SMTP(host, port, timeout=TIMEOUT_S)
+    if port == SMTP_IMPLICIT_TLS_PORT:
+        return smtplib.SMTP_SSL(host, port, timeout=SMTP_TIMEOUT_S, context=context)
+    server = smtplib.SMTP(host, port, timeout=SMTP_TIMEOUT_S)
     try:
         if not _is_local_server(server):
             server.starttls(context=context)

@@ -20,7 +20,7 @@ class DeliveryOutcome:
     """The seconds that the receiver asks to wait before the next attempt."""
 
 
-class NotSentError(Exception):
+class AlertNotSentError(Exception):
     """An alert could not be delivered.
 
     The error's text says why, and may contain secrets.

@@ -8,16 +8,16 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
-from quaestor_actors.adapters.alerts.outcome import NotSentError
+from quaestor_actors.adapters.alerts.outcome import AlertNotSentError
 from quaestor_actors.adapters.machine import remote_disks
 from quaestor_actors.adapters.members.launching import remove_risky_pwd_variables, remove_secrets
-from quaestor_actors.core.alerts.message import AlertMessage, to_document
+from quaestor_actors.core.alerts.message import AlertMessage, to_receiver_json
 from quaestor_actors.util import system_calls
 
-_FIELDS_IN_ENVIRONMENT = ("id", "action", "kind", "cluster", "host", "summary")
+_ALERT_FIELDS_IN_ENVIRONMENT = ("id", "action", "kind", "cluster", "host", "summary")
 
 
-def _choose_directory() -> str | None:
+def _choose_working_directory() -> str | None:
     """Return `/` as the alert program's working directory if the current one hangs, else None.
 
     A shell would wait for the current directory, just when alerts matter most.
@@ -33,16 +33,16 @@ def run_alert_program(command: Sequence[str], message: AlertMessage) -> None:
     """Run a command with the alert as JSON on its standard input, and its main fields in the environment.
 
     Raises:
-        NotSentError: it cannot be started, or exits with a code other than 0.
+        AlertNotSentError: it cannot be started, or exits with a code other than 0.
     """
-    variables = {f"QUAESTOR_ALERT_{name.upper()}": getattr(message, name) for name in _FIELDS_IN_ENVIRONMENT}
-    directory = _choose_directory()
+    variables = {f"QUAESTOR_ALERT_{name.upper()}": getattr(message, name) for name in _ALERT_FIELDS_IN_ENVIRONMENT}
+    directory = _choose_working_directory()
     # A process that the program leaves behind would keep a pipe open.
     with os.fdopen(system_calls.memfd_create("errors"), "w+b") as errors:
         try:
             ended = subprocess.run(
                 command,
-                input=json.dumps(to_document(message)).encode(),
+                input=json.dumps(to_receiver_json(message)).encode(),
                 stdout=subprocess.DEVNULL,
                 stderr=errors,
                 env={**remove_risky_pwd_variables(remove_secrets(os.environ), directory), **variables},
@@ -50,11 +50,11 @@ def run_alert_program(command: Sequence[str], message: AlertMessage) -> None:
                 check=False,
             )
         except OSError as error:
-            raise NotSentError(f"{command[0]}: {error.strerror}") from error
+            raise AlertNotSentError(f"{command[0]}: {error.strerror}") from error
         errors.seek(0)
         last = errors.read().decode(errors="replace").strip().rpartition("\n")[2]
     if ended.returncode:
         how = (
             f"killed by signal {-ended.returncode}" if ended.returncode < 0 else f"exited with code {ended.returncode}"
         )
-        raise NotSentError(f"{command[0]} {how}{f': {last}' if last else ''}")
+        raise AlertNotSentError(f"{command[0]} {how}{f': {last}' if last else ''}")

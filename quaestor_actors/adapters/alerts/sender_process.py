@@ -17,18 +17,18 @@ from dataclasses import asdict
 from typing import NoReturn, TextIO
 
 from quaestor_actors.adapters.alerts.mail import send_mail
-from quaestor_actors.adapters.alerts.outcome import DeliveryOutcome, NotSentError
+from quaestor_actors.adapters.alerts.outcome import AlertNotSentError, DeliveryOutcome
 from quaestor_actors.adapters.alerts.program import run_alert_program
-from quaestor_actors.adapters.alerts.webhook import list_secrets, post_to_webhook
+from quaestor_actors.adapters.alerts.webhook import list_webhook_secrets, post_to_webhook
 from quaestor_actors.core.alerts.message import AlertMessage
 from quaestor_actors.core.alerts.placeholders import parse_secrets
-from quaestor_actors.core.secrets.masking import Masker
+from quaestor_actors.core.secrets.masking import SecretMasker
 from quaestor_actors.core.secrets.secret_values import select_credentials
 from quaestor_actors.core.spec import ReceiverSpec
 from quaestor_actors.util import bounded, system_calls
-from quaestor_actors.util.secret_file import REPLACED_FILE_RULES, describe_failure, read_secret_file
+from quaestor_actors.util.secret_file import RELOADED_SECRET_FILE_RULES, describe_read_error, read_secret_file
 
-ATTEMPT_TIMEOUT_S = 30.0
+DELIVERY_ATTEMPT_TIMEOUT_S = 30.0
 """The seconds that one attempt to deliver an alert may take.
 
 Then the sending process and all that it has started are killed.
@@ -62,7 +62,9 @@ class DeliveryAttempt:
         # Even a killed process may wait for a file system.
         reaping = bounded.BackgroundCall(os.waitpid, self._pid, 0)
         status = (
-            reaping.get_result()[1] if reaping.wait(bounded.CALL_TIMEOUT_S if is_late else ATTEMPT_TIMEOUT_S) else 0
+            reaping.get_result()[1]
+            if reaping.wait(bounded.CALL_TIMEOUT_S if is_late else DELIVERY_ATTEMPT_TIMEOUT_S)
+            else 0
         )
         os.close(self.pidfd)
         with self._result_file as answer:
@@ -71,7 +73,11 @@ class DeliveryAttempt:
                 return DeliveryOutcome(**json.load(answer))
             except ValueError:
                 code = os.waitstatus_to_exitcode(status)
-                how = f"not done within {ATTEMPT_TIMEOUT_S:g} s" if is_late else f"its process exited with code {code}"
+                how = (
+                    f"not done within {DELIVERY_ATTEMPT_TIMEOUT_S:g} s"
+                    if is_late
+                    else f"its process exited with code {code}"
+                )
                 return DeliveryOutcome(problem=how)
 
 
@@ -82,7 +88,7 @@ def _deliver_and_exit(receiver: ReceiverSpec, message: AlertMessage, answer: Tex
         os.setsid()
         # Nobody else ends it if its parent is killed.
         signal.signal(signal.SIGALRM, signal.SIG_DFL)
-        signal.alarm(round(ATTEMPT_TIMEOUT_S))
+        signal.alarm(round(DELIVERY_ATTEMPT_TIMEOUT_S))
         # The descriptors of an actor are its own: a listening socket would keep its port.
         os.closerange(3, answer.fileno())
         os.closerange(answer.fileno() + 1, os.sysconf("SC_OPEN_MAX"))
@@ -97,10 +103,10 @@ def _deliver(receiver: ReceiverSpec, message: AlertMessage) -> DeliveryOutcome:
     path, secrets, warnings = receiver.secrets_file, dict[str, str](), list[str]()
     if path is not None:
         try:
-            file = read_secret_file(path, REPLACED_FILE_RULES)
+            file = read_secret_file(path, RELOADED_SECRET_FILE_RULES)
             secrets, warnings = parse_secrets(file.content), list(file.warnings)
         except OSError as error:
-            return DeliveryOutcome(problem=describe_failure(path, error))
+            return DeliveryOutcome(problem=describe_read_error(path, error))
         except ValueError as error:
             return DeliveryOutcome(problem=f"{path}: {error}")
     try:
@@ -108,7 +114,7 @@ def _deliver(receiver: ReceiverSpec, message: AlertMessage) -> DeliveryOutcome:
         return DeliveryOutcome(remark="; ".join(filter(None, (remark, *warnings))))
     except KeyError as error:
         return DeliveryOutcome(problem=f"{path} has no secret {error.args[0]}")
-    except (NotSentError, ValueError) as error:
+    except (AlertNotSentError, ValueError) as error:
         return DeliveryOutcome(
             problem=_sanitize_problem(str(error), receiver, secrets), wait_s=getattr(error, "wait_s", 0.0)
         )
@@ -134,7 +140,7 @@ def _sanitize_problem(problem: str, receiver: ReceiverSpec, secrets: Mapping[str
         return ""
     # A program inherits the environment, and the address of a proxy may have a password.
     hidden = [*secrets.values(), *select_credentials(os.environ.items(), receiver.program[1:])]
-    hidden += () if receiver.webhook is None else list_secrets(receiver.webhook, secrets)
-    problem = Masker(hidden).mask(problem)
+    hidden += () if receiver.webhook is None else list_webhook_secrets(receiver.webhook, secrets)
+    problem = SecretMasker(hidden).mask(problem)
     line = " ".join("".join(each if each.isprintable() else " " for each in problem).split())
     return line[:_MAX_PROBLEM_LENGTH]

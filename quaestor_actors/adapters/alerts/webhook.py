@@ -15,14 +15,14 @@ from typing import Any
 from urllib.error import HTTPError, URLError
 from urllib.parse import quote, unquote_to_bytes, urlsplit
 
-from quaestor_actors.adapters.alerts.outcome import NotSentError
+from quaestor_actors.adapters.alerts.outcome import AlertNotSentError
 from quaestor_actors.adapters.machine.package_version import get_package_version
-from quaestor_actors.core.alerts.message import AlertMessage, to_document
+from quaestor_actors.core.alerts.message import AlertMessage, to_receiver_json
 from quaestor_actors.core.alerts.placeholders import fill_placeholders
 from quaestor_actors.core.secrets.secret_values import select_credentials
 from quaestor_actors.core.spec import WebhookSpec
 
-TIMEOUT_S = 15.0
+WEBHOOK_TIMEOUT_S = 15.0
 MAX_ERROR_BODY_BYTES = 8192
 """The maximum number of bytes that are read from the body of an HTTP error response.
 
@@ -30,13 +30,15 @@ Far fewer are shown, but a secret must be whole to be masked.
 """
 MAX_RETRY_AFTER_S = 3600.0
 
-_URL = re.compile(
+_URL_PATTERN = re.compile(
     r"(?P<scheme>https?://)(?:(?P<login>[^/?#]*)@)?(?P<host>[^/?#]*)(?P<route>.*)", re.IGNORECASE | re.DOTALL
 )
-_BAD_ADDRESS = "the address is not a valid URL; percent-encode spaces, letters beyond ASCII, and / ? # in a password"
+_INVALID_URL_MESSAGE = (
+    "the address is not a valid URL; percent-encode spaces, letters beyond ASCII, and / ? # in a password"
+)
 
 
-class _NoRedirects(urllib.request.HTTPRedirectHandler):
+class _NoRedirectHandler(urllib.request.HTTPRedirectHandler):
     """An HTTP handler that refuses to follow redirects.
 
     A POST would become a GET without a body, and secrets would reach another server.
@@ -57,12 +59,12 @@ def post_to_webhook(webhook: WebhookSpec, message: AlertMessage, secrets: Mappin
         secrets: by name.
 
     Raises:
-        NotSentError: no answer, or another one than 2xx.
+        AlertNotSentError: no answer, or another one than 2xx.
     """
     values = message.placeholder_values
     url = fill_placeholders(webhook.url, {name: quote(value, safe="") for name, value in values.items()}, secrets)
-    url, login = _split_login(url)
-    body = to_document(message) if webhook.body is None else fill_placeholders(webhook.body, values, secrets)
+    url, login = _split_url_credentials(url)
+    body = to_receiver_json(message) if webhook.body is None else fill_placeholders(webhook.body, values, secrets)
     # HTTP has no line breaks in headers, and other letters than ASCII travel as bytes.
     headers = {
         name: " ".join(fill_placeholders(value, values, secrets).split()).encode().decode("latin-1")
@@ -73,39 +75,43 @@ def post_to_webhook(webhook: WebhookSpec, message: AlertMessage, secrets: Mappin
         own["Authorization"] = f"Basic {base64.b64encode(login).decode()}"
     request = urllib.request.Request(url, json.dumps(body).encode(), {**own, **headers})  # noqa: S310 - checked above
     try:
-        with urllib.request.build_opener(_NoRedirects).open(request, timeout=TIMEOUT_S):
+        with urllib.request.build_opener(_NoRedirectHandler).open(request, timeout=WEBHOOK_TIMEOUT_S):
             return
     except HTTPError as error:
         with error:
             answer = error.read(MAX_ERROR_BODY_BYTES).decode(errors="replace")
-            raise NotSentError(_describe_http_error(error, answer), wait_s=_parse_retry_after(error.headers)) from error
+            raise AlertNotSentError(
+                _describe_http_error(error, answer), wait_s=_parse_retry_after(error.headers)
+            ) from error
     except URLError as error:
-        raise NotSentError(f"no connection: {error.reason}") from error
+        raise AlertNotSentError(f"no connection: {error.reason}") from error
     except (InvalidURL, ValueError):
         # Its text would quote a part of the proxy's address, or a header.
-        raise NotSentError("the name of a header, or the proxy in https_proxy or http_proxy, is not valid") from None
+        raise AlertNotSentError(
+            "the name of a header, or the proxy in https_proxy or http_proxy, is not valid"
+        ) from None
     except (OSError, HTTPException) as error:
-        raise NotSentError(f"no answer: {error or type(error).__name__}") from error
+        raise AlertNotSentError(f"no answer: {error or type(error).__name__}") from error
 
 
-def list_secrets(webhook: WebhookSpec, secrets: Mapping[str, str]) -> list[str]:
+def list_webhook_secrets(webhook: WebhookSpec, secrets: Mapping[str, str]) -> list[str]:
     """Return the secrets of a webhook that must be masked in the server's answer.
 
     They are the address and its path, and the credentials in headers.
     """
     urls = [webhook.url, *secrets.values()]
-    routes = [found["route"].removeprefix("/") for url in urls if (found := _URL.fullmatch(url))]
+    routes = [found["route"].removeprefix("/") for url in urls if (found := _URL_PATTERN.fullmatch(url))]
     return [webhook.url, *routes, *select_credentials(webhook.headers)]
 
 
-def _split_login(url: str) -> tuple[str, bytes]:
+def _split_url_credentials(url: str) -> tuple[str, bytes]:
     """Split a URL into the URL without credentials and `user:password`, which is empty if there are none.
 
     Raises:
-        NotSentError: it is not valid. The errors of urllib would quote parts of it.
+        AlertNotSentError: it is not valid. The errors of urllib would quote parts of it.
     """
-    if (found := _URL.fullmatch(url.strip())) is None:
-        raise NotSentError("the address does not begin with https:// or http://")
+    if (found := _URL_PATTERN.fullmatch(url.strip())) is None:
+        raise AlertNotSentError("the address does not begin with https:// or http://")
     address = found["scheme"] + found["host"] + found["route"]
     sent = address.partition("#")[0]
     try:
@@ -114,7 +120,7 @@ def _split_login(url: str) -> tuple[str, bytes]:
     except ValueError:
         is_valid = False
     if not is_valid or " " in sent or not sent.isprintable() or not (parts.path + parts.query).isascii():
-        raise NotSentError(_BAD_ADDRESS)
+        raise AlertNotSentError(_INVALID_URL_MESSAGE)
     if not found["login"]:
         return address, b""
     user, _, password = found["login"].partition(":")

@@ -26,7 +26,7 @@ from quaestor_actors.adapters.balancing.frontend import Frontend, FrontendState
 from quaestor_actors.adapters.balancing.hand_outs import HandOutExchange
 from quaestor_actors.adapters.balancing.load_watch import LoadWatch
 from quaestor_actors.adapters.balancing.ranking_plugin import load_ranking_or_default
-from quaestor_actors.adapters.balancing.service_polls import Reply, ServicePolls
+from quaestor_actors.adapters.balancing.service_polls import PollReplyCallback, ServicePolls
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.server_connection import Credentials
 from quaestor_actors.adapters.connections.tls import load_channel_credentials
@@ -37,14 +37,14 @@ from quaestor_actors.adapters.health.grpc_health import (
     HealthWatch,
 )
 from quaestor_actors.adapters.records.counter_file import CounterFile
-from quaestor_actors.core.balancing.ejection import MemberErrors
+from quaestor_actors.core.balancing.ejection import MemberErrorStats
 from quaestor_actors.core.balancing.live_view import (
     ConnectLocation,
     DisconnectLocation,
     Effect,
     Event,
     HealthChanged,
-    LiveEntry,
+    LiveLocation,
     LiveView,
     LoadReported,
     LoadRequested,
@@ -59,11 +59,15 @@ from quaestor_actors.core.balancing.live_view import (
     decide,
     discover,
     discover_top,
-    is_last_usable,
+    is_last_usable_location,
     record_remote_hand_outs,
 )
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.objections import ProtocolViews, count_calls, find_objection
+from quaestor_actors.core.balancing.objections import (
+    PublishedLocations,
+    count_calls_by_address,
+    explain_unsafe_replacement,
+)
 from quaestor_actors.core.balancing.orca import OrcaLoad
 from quaestor_actors.core.balancing.ranking import LeastLoaded, Ranking
 from quaestor_actors.core.balancing.traffic import (
@@ -78,7 +82,7 @@ from quaestor_actors.core.balancing.traffic import Effect as TrafficEffect
 from quaestor_actors.core.location import ClientTls, Location, Registration
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.metrics.counter_files import build_discover_file_name
-from quaestor_actors.core.offer_question import CountedCalls, OfferQuestion, ServiceAddress
+from quaestor_actors.core.offer_question import LocationCallCounts, ServiceAddress, SuccessorOfferQuery
 from quaestor_actors.core.spec import BalancerSpec, XdsSpec
 from quaestor_actors.core.xds.clients import XdsClient, XdsRejected
 from quaestor_actors.core.xds.names import build_resource_name
@@ -87,27 +91,27 @@ from quaestor_actors.rpc.service_discovery_pb2 import PollServiceRequest
 if TYPE_CHECKING:
     from quaestor_actors.adapters.dns.location_watch import LocationWatch
     from quaestor_actors.adapters.dns.server import DnsServer
-    from quaestor_actors.adapters.xds.control_plane import XdsServer
+    from quaestor_actors.adapters.xds.control_plane import XdsControlPlane
 
-HEARTBEAT_INTERVAL_S = 300.0
+HEALTH_HEARTBEAT_INTERVAL_S = 300.0
 """The seconds between two health checks of a location.
 
 Load requests are more frequent, and find a hung location first.
 """
 
-MAX_SUCCESSOR_ATTEMPTS = 3
+MAX_RECONNECTS_TO_FIND_SUCCESSOR = 3
 """The maximum number of reconnects to find a replacement process on a service's last usable port.
 
 They are made when that location says NOT_SERVING. While two processes listen, a connection may reach either.
 """
 
-POLL_RELEASE_DELAY_S = 0.02
+LONG_POLL_RELEASE_DELAY_S = 0.02
 """The seconds after which a draining balancer answers its waiting long polls.
 
 By then it has ceased to accept requests.
 """
 
-TRAFFIC_TICK_S = 0.2
+TRAFFIC_SHARE_UPDATE_INTERVAL_S = 0.2
 """The seconds between two updates of the call shares of members on probation or in slow start."""
 
 HAND_OUT_FLUSH_INTERVAL_S = 0.02
@@ -122,7 +126,7 @@ FLUSH_INTERVAL_PER_FRONTEND_S = 0.002
 So each frontend gets equally many messages, however many frontends there are.
 """
 
-SHARED_FLUSH_BURST = 16
+MAX_HAND_OUT_BROADCAST_BURST = 16
 """The number of hand-out messages that may be sent to other frontends in a burst, without delay.
 
 So clients that come at the same moment get different locations.
@@ -165,7 +169,7 @@ class LocationStatus:
 
     Without xDS this is the request capacity, which divides the load.
     """
-    errors: MemberErrors = field(default_factory=MemberErrors)
+    errors: MemberErrorStats = field(default_factory=MemberErrorStats)
     counts_failures: bool = False
     """Whether the server counts its failed calls itself, rather than clients reporting them."""
     share: float = 1.0
@@ -256,16 +260,16 @@ class BalancerServer:
         event = LocationsUpdated(added_registrations=tuple(added), removed_locations=tuple(removed))
         self._loop.post(lambda: self._engine.apply_registry_change(event))
 
-    def find_objections(self, questions: Sequence[OfferQuestion]) -> tuple[str, ...]:
+    def find_objections(self, questions: Sequence[SuccessorOfferQuery]) -> tuple[str, ...]:
         """Return, for each location to be replaced, what clients would lose by that, or an empty text.
 
         The answers take all earlier changes into account.
         """
         return self._loop.call(self._engine.find_objections(questions)).result()
 
-    def count_calls(self, places: Sequence[ServiceAddress]) -> tuple[CountedCalls, ...]:
+    def count_calls(self, places: Sequence[ServiceAddress]) -> tuple[LocationCallCounts, ...]:
         """Return the counts of ended calls at each service address, without blocking the balancer."""
-        return count_calls(self._engine.view, places, self._engine.traffic)
+        return count_calls_by_address(self._engine.view, places, self._engine.traffic)
 
     def drain(self, grace_s: float) -> None:
         """Report NOT_SERVING, finish running requests within `grace_s` seconds, and stop listening."""
@@ -317,14 +321,14 @@ class _BalancerEngine:
     ) -> None:
         self.view = LiveView(load_report_max_age_s=spec.load_report_max_age_s)
         self.frontend = Frontend(spec=spec, discovery=self, counter=counter)
-        self.xds: XdsServer | None = None
+        self.xds: XdsControlPlane | None = None
         self._spec = spec
         self._loop = loop
-        self._exchange = exchange
+        self._hand_out_exchange = exchange
         self._on_notice = on_notice
         self._ranking = ranking
         self.traffic = TrafficTracker(lambda service: spec.find_service(build_resource_name(*service)))
-        self._traffic_tick: asyncio.TimerHandle | None = None
+        self._share_update_timer: asyncio.TimerHandle | None = None
         self._polls = ServicePolls(
             spec,
             view=lambda: self.view,
@@ -342,17 +346,21 @@ class _BalancerEngine:
         self._flush_interval_s = (
             HAND_OUT_FLUSH_INTERVAL_S if exchange is None else FLUSH_INTERVAL_PER_FRONTEND_S * (spec.frontends - 1)
         )
-        self._flush_burst_credit_s = 0.0 if exchange is None else self._flush_interval_s * (SHARED_FLUSH_BURST - 1)
+        self._flush_burst_credit_s = (
+            0.0 if exchange is None else self._flush_interval_s * (MAX_HAND_OUT_BROADCAST_BURST - 1)
+        )
         self._next_flush_at = -math.inf
         self._random = random.Random()  # noqa: S311 - spreads load, keeps no secret
         self._has_registrations = False
         self._unchecked_registrations: set[Registration] = set()
-        self._successor_attempts: dict[Registration, int] = {}
+        self._reconnect_counts: dict[Registration, int] = {}
         """The number of reconnects so far to find a replacement process, by location.
 
         It has only the locations that await the first answer over a new connection.
         """
-        timing = HealthTiming(response_timeout_s=spec.response_timeout_s, heartbeat_interval_s=HEARTBEAT_INTERVAL_S)
+        timing = HealthTiming(
+            response_timeout_s=spec.response_timeout_s, heartbeat_interval_s=HEALTH_HEARTBEAT_INTERVAL_S
+        )
         self._ca_certificate_file = spec.ca_certificate_file
         self._credentials: dict[ClientTls, Credentials] = {}
         self._health_watch: HealthWatch[Registration] | LocationWatch
@@ -403,7 +411,7 @@ class _BalancerEngine:
 
     def discover_top(self, *, scope: str, service_name: str, max_count: int) -> tuple[Location, ...]:
         """Answer the `DiscoverTopServices` RPC with a service's best locations, and record the hand-outs."""
-        shares, drawn = self.traffic.draw_fixed_share_member((scope, service_name), self._random.random)
+        shares, drawn = self.traffic.pick_fixed_share_member((scope, service_name), self._random.random)
         with self._view_lock:
             locations, self.view = discover_top(
                 self.view,
@@ -421,13 +429,13 @@ class _BalancerEngine:
             self._loop.post(self._flush_hand_outs)
         return locations
 
-    def poll(self, request: PollServiceRequest, reply: Reply) -> None:
+    def poll(self, request: PollServiceRequest, reply: PollReplyCallback) -> None:
         """Answer the long-polling `PollService` RPC."""
         self._polls.handle_poll(request, reply)
 
     def _on_client_report(self, report: ClientReport) -> None:
-        if self._exchange is not None:
-            self._exchange.forward_client_report(report)
+        if self._hand_out_exchange is not None:
+            self._hand_out_exchange.forward_client_report(report)
         self._apply_client_report(report)
 
     def _apply_client_report(self, report: ClientReport) -> None:
@@ -439,11 +447,13 @@ class _BalancerEngine:
                 self._refresh_clients({effect.service})
             else:
                 self._on_notice(effect)
-        if self._traffic_tick is None and self.traffic.needs_ticks:
-            self._traffic_tick = self._loop.call_later(TRAFFIC_TICK_S, self._advance_traffic)
+        if self._share_update_timer is None and self.traffic.needs_ticks:
+            self._share_update_timer = self._loop.call_later(
+                TRAFFIC_SHARE_UPDATE_INTERVAL_S, self._advance_traffic_shares
+            )
 
-    def _advance_traffic(self) -> None:
-        self._traffic_tick = None
+    def _advance_traffic_shares(self) -> None:
+        self._share_update_timer = None
         self._perform_traffic_effects(self.traffic.advance(self._loop.time()))
 
     def _refresh_clients(self, services: set[ServiceKey]) -> None:
@@ -459,16 +469,16 @@ class _BalancerEngine:
         self._load_watch.record_demand()
         locations = [self._pending_hand_outs.popleft() for _ in range(len(self._pending_hand_outs))]
         self._record_hand_outs(locations)
-        if self._exchange is not None:
-            self._exchange.broadcast_hand_outs(locations)
+        if self._hand_out_exchange is not None:
+            self._hand_out_exchange.broadcast_hand_outs(locations)
         now = self._loop.time()
         self._next_flush_at = max(self._next_flush_at, now - self._flush_burst_credit_s) + self._flush_interval_s
         if self._next_flush_at > now:
-            self._flush_timer = self._loop.call_later(self._next_flush_at - now, self._flush_if_pending)
+            self._flush_timer = self._loop.call_later(self._next_flush_at - now, self._flush_pending_hand_outs)
         else:
-            self._flush_if_pending()
+            self._flush_pending_hand_outs()
 
-    def _flush_if_pending(self) -> None:
+    def _flush_pending_hand_outs(self) -> None:
         self._flush_timer = None
         self._is_flush_scheduled = False
         # A request may have seen the old value just now.
@@ -481,17 +491,17 @@ class _BalancerEngine:
         self._has_registrations = True
         self._apply_event(event)
 
-    async def find_objections(self, questions: Sequence[OfferQuestion]) -> tuple[str, ...]:
+    async def find_objections(self, questions: Sequence[SuccessorOfferQuery]) -> tuple[str, ...]:
         """Return, for each location to be replaced, what clients would lose by that, or an empty text."""
         if self.frontend.state is FrontendState.WAITING:
             # Clients still use what the previous balancer has told them.
             return ("has not checked all locations since its start",) * len(questions)
-        protocols = ProtocolViews(
+        protocols = PublishedLocations(
             is_in_xds=None if self.xds is None else self.xds.is_published,
             has_dns_address=None if self._dns is None else self._dns.has_address,
             non_grpc_servers=self._non_grpc_registrations,
         )
-        return tuple(find_objection(self.view, question, protocols) for question in questions)
+        return tuple(explain_unsafe_replacement(self.view, question, protocols) for question in questions)
 
     def on_load_requested(self, registration: Registration) -> None:
         """Record that the balancer has sent a `ReportLoad` request to a location."""
@@ -527,9 +537,9 @@ class _BalancerEngine:
         If a capacity is configured, the location is ranked by an estimate.
         """
         location = registration.location
-        self.traffic.record_load_refusal(location)
+        self.traffic.clear_load_report(location)
         if self._spec.find_service(build_resource_name(location.scope, location.service_name)).request_capacity is None:
-            self._apply_event(LoadRequestFailed(registration=registration, reason=reason, is_refusal=True))
+            self._apply_event(LoadRequestFailed(registration=registration, reason=reason, reports_no_load=True))
         else:
             self._apply_event(LoadReported(registration=registration, report=self.traffic.estimate_load(location)))
 
@@ -539,8 +549,8 @@ class _BalancerEngine:
 
     async def start(self) -> int:
         """Start listening to the other frontends and then to clients, and return the port."""
-        if self._exchange is not None:
-            self._exchange.start(self._on_remote_hand_outs, self._apply_client_report)
+        if self._hand_out_exchange is not None:
+            self._hand_out_exchange.start(self._on_remote_hand_outs, self._apply_client_report)
         port = await self.frontend.start()
         if self._dns is not None:
             await self._dns.start()
@@ -548,11 +558,11 @@ class _BalancerEngine:
             self.xds = await self._start_xds(self._spec.xds)
         return port
 
-    async def _start_xds(self, spec: XdsSpec) -> XdsServer:
+    async def _start_xds(self, spec: XdsSpec) -> XdsControlPlane:
         # Its messages take 6 MB, and their package belongs to an extra.
-        from quaestor_actors.adapters.xds.control_plane import XdsServer  # noqa: PLC0415
+        from quaestor_actors.adapters.xds.control_plane import XdsControlPlane  # noqa: PLC0415
 
-        control_plane = XdsServer(
+        control_plane = XdsControlPlane(
             self._spec,
             spec,
             loop=self._loop,
@@ -568,21 +578,21 @@ class _BalancerEngine:
     async def drain(self, grace_s: float) -> None:
         """Stop accepting requests, and give the running ones `grace_s` seconds to finish."""
         # Afterwards, so that the clients' next requests are refused.
-        asyncio.get_running_loop().call_later(POLL_RELEASE_DELAY_S, self._polls.release_all)
+        asyncio.get_running_loop().call_later(LONG_POLL_RELEASE_DELAY_S, self._polls.release_all)
         await self.frontend.drain(grace_s)
 
     async def close(self) -> None:
         """Stop all servers, timers and monitoring at once."""
         await self.frontend.drain(0)
         self._polls.release_all()
-        if self._traffic_tick is not None:
-            self._traffic_tick.cancel()
+        if self._share_update_timer is not None:
+            self._share_update_timer.cancel()
         if self.xds is not None:
             await self.xds.close()
         if self._flush_timer is not None:
             self._flush_timer.cancel()
-        if self._exchange is not None:
-            self._exchange.close()
+        if self._hand_out_exchange is not None:
+            self._hand_out_exchange.close()
         if self._dns is not None:
             self._dns.close()
         self._load_watch.close()
@@ -601,17 +611,20 @@ class _BalancerEngine:
                 self._load_watch.record_hand_out(registration)
 
     def _on_health_report(self, report: HealthReport[Registration]) -> None:
-        registration, tries = report.key, self._successor_attempts.pop(report.key, 0)
+        registration, tries = report.key, self._reconnect_counts.pop(report.key, 0)
         says_no = report.health is Health.NOT_SERVING and not report.is_unknown
-        if says_no and tries < MAX_SUCCESSOR_ATTEMPTS and is_last_usable(self.view, registration):
+        if says_no and tries < MAX_RECONNECTS_TO_FIND_SUCCESSOR and is_last_usable_location(self.view, registration):
             # The process may be handing its port over. It keeps this connection until its last request has ended.
-            self._successor_attempts[registration] = tries + 1
+            self._reconnect_counts[registration] = tries + 1
             self._load_watch.stop(registration)
             self._health_watch.add(registration, self._build_health_target(registration))
             return
         self._apply_event(
             HealthChanged(
-                registration=registration, health=report.health, detail=report.detail, is_unknown=report.is_unknown
+                registration=registration,
+                health=report.health,
+                detail=report.detail,
+                is_health_unknown=report.is_unknown,
             )
         )
         if tries and (entry := self.view.find_entry(registration)) is not None and entry.health is Health.SERVING:
@@ -629,7 +642,7 @@ class _BalancerEngine:
             self._update_traffic_tracking(event.registration)
             self._refresh_clients(_list_affected_services(event, before, self.view))
         if self.frontend.state is FrontendState.WAITING and self._has_registrations:
-            self._serve_if_view_complete(event)
+            self._serve_if_all_locations_checked(event)
 
     def _update_traffic_tracking(self, registration: Registration) -> None:
         entry, now = self.view.find_entry(registration), self._loop.time()
@@ -642,7 +655,7 @@ class _BalancerEngine:
             effects = self.traffic.forget_member(registration, now=now)
         self._perform_traffic_effects(effects)
 
-    def _serve_if_view_complete(self, event: Event) -> None:
+    def _serve_if_all_locations_checked(self, event: Event) -> None:
         """Start serving when it is known for every location whether clients can be sent there."""
         if isinstance(event, LocationsChanged | LocationsUpdated):
             self._unchecked_registrations = {
@@ -656,14 +669,14 @@ class _BalancerEngine:
             if self.xds is not None:
                 self.xds.mark_services_complete()
             if self._dns is not None:
-                self._dns.open()
+                self._dns.start_serving()
 
     def _perform_effect(self, effect: Effect) -> None:
         match effect:
             case ConnectLocation(registration=registration):
                 self._health_watch.add(registration, self._build_health_target(registration))
             case DisconnectLocation(registration=registration):
-                self._successor_attempts.pop(registration, None)
+                self._reconnect_counts.pop(registration, None)
                 self._load_watch.stop(registration)
                 self._health_watch.remove(registration)
                 self._perform_traffic_effects(self.traffic.forget_member(registration, now=self._loop.time()))
@@ -729,10 +742,10 @@ def _list_affected_services(event: Event, before: LiveView, after: LiveView) -> 
 
 
 def _build_location_status(
-    entry: LiveEntry, xds: XdsServer | None, traffic: TrafficTracker, *, now: float
+    entry: LiveLocation, xds: XdsControlPlane | None, traffic: TrafficTracker, *, now: float
 ) -> LocationStatus:
     location = entry.registration.location
-    candidate = entry.candidate or entry.busy_candidate
+    candidate = entry.ranking_candidate or entry.busy_ranking_candidate
     return LocationStatus(
         registration=entry.registration,
         status=entry.status,
@@ -740,21 +753,23 @@ def _build_location_status(
         report=None if candidate is None else candidate.report,
         load=_compute_load(entry),
         handed_out=0 if candidate is None else candidate.handed_out,
-        report_age_s=None if entry.reported_at is None else now - entry.reported_at,
+        report_age_s=None if entry.load_reported_at is None else now - entry.load_reported_at,
         weight=_compute_weight(entry, xds),
-        errors=traffic.describe_errors(location, now=now),
+        errors=traffic.get_error_stats(location, now=now),
         counts_failures=traffic.counts_failures(location),
         share=traffic.find_shares((location.scope, location.service_name)).get(location, 1.0),
     )
 
 
-def _compute_weight(entry: LiveEntry, xds: XdsServer | None) -> float | None:
-    if entry.candidate is None or not entry.is_offered:
+def _compute_weight(entry: LiveLocation, xds: XdsControlPlane | None) -> float | None:
+    if entry.ranking_candidate is None or not entry.is_offered:
         return None
-    return entry.candidate.report.request_capacity if xds is None else xds.get_weight(entry.registration.location)
+    return (
+        entry.ranking_candidate.report.request_capacity if xds is None else xds.get_weight(entry.registration.location)
+    )
 
 
-def _compute_load(entry: LiveEntry) -> float | None:
-    if entry.busy_candidate is not None:
+def _compute_load(entry: LiveLocation) -> float | None:
+    if entry.busy_ranking_candidate is not None:
         return 1.0
-    return entry.candidate.load if entry.candidate is not None and entry.is_offered else None
+    return entry.ranking_candidate.load if entry.ranking_candidate is not None and entry.is_offered else None

@@ -23,25 +23,29 @@ from grpc_reflection.v1alpha import reflection, reflection_pb2
 from quaestor_actors.adapters.balancing.methods import (
     UNDECODABLE_REQUEST_DETAILS,
     InlineExecutor,
-    MethodBehavior,
+    RpcHandlerFunction,
     ThreadPerCallExecutor,
-    add_methods,
+    add_rpc_handlers,
     make_safe_decoder,
-    refuse_undecodable,
+    refuse_undecodable_request,
 )
 from quaestor_actors.adapters.connections.listening import listen
 from quaestor_actors.adapters.connections.tls import load_server_certificate
 from quaestor_actors.adapters.records.counter_file import CounterFile
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.metrics.counter_files import DISCOVER_BUCKETS, EMPTY_ANSWERS_SLOT, SLOTS_PER_METHOD
+from quaestor_actors.core.metrics.counter_files import (
+    COUNTERS_PER_RPC_METHOD,
+    DISCOVER_LATENCY_BUCKETS,
+    EMPTY_ANSWER_COUNTER_INDEX,
+)
 from quaestor_actors.core.spec import BALANCER_SERVICE, BalancerSpec, XdsSpec
 from quaestor_actors.core.xds.names import build_resource_name
 from quaestor_actors.rpc import service_discovery_pb2
 
-MAX_NAME_LENGTH = 1024
+MAX_SERVICE_NAME_LENGTH = 1024
 """The longest scope or service name in a request, in characters."""
 
-MAX_REQUEST_SIZE = 65_536
+MAX_REQUEST_BYTES = 65_536
 """The maximum size of a request to the balancer, in bytes.
 
 The largest request is a client's report, which clients keep below this size.
@@ -50,7 +54,7 @@ The largest request is a client's report, which clients keep below this size.
 MAX_REFLECTION_STREAMS = 100
 """The number of clients that may use reflection at the same time. Each takes a thread until it has finished."""
 
-FIRST_VIEW_TIMEOUT_S = 1.0
+INITIAL_CHECKS_TIMEOUT_S = 1.0
 """The maximum seconds that a request waits for a new balancer to finish checking all locations."""
 
 _FULL_SERVICE_NAME = service_discovery_pb2.DESCRIPTOR.services_by_name["ServiceDiscoveryGrpc"].full_name
@@ -135,7 +139,7 @@ class Frontend:
         certificate = load_server_certificate(self._spec, ca_certificate_file=self._spec.ca_certificate_file)
         is_shared = self._spec.frontends > 1
         # If two servers shared a port by accident, each would get half of the clients.
-        options = (("grpc.so_reuseport", int(is_shared)), ("grpc.max_receive_message_length", MAX_REQUEST_SIZE))
+        options = (("grpc.so_reuseport", int(is_shared)), ("grpc.max_receive_message_length", MAX_REQUEST_BYTES))
         server = grpc.server(ThreadPerCallExecutor(), options=options)
         self._discovery.add_to_server(server, asyncio.get_running_loop())
         self._health.add_to_server(server)
@@ -151,7 +155,7 @@ class Frontend:
         """Report SERVING in health checks from now on, unless the frontend is draining."""
         if self.state is FrontendState.WAITING:
             self._health.set_state(FrontendState.SERVING)
-            self._discovery.open()
+            self._discovery.start_serving()
 
     async def drain(self, grace_s: float) -> None:
         """Report NOT_SERVING, refuse new requests, and return when the running ones are answered.
@@ -198,7 +202,7 @@ class _DiscoveryService:
 
         Requests that waited for the initial checks of all locations are answered on the loop, not on gRPC's thread.
         """
-        self._is_open = False
+        self._is_serving = False
         self._waiting_answers: dict[Callable[[], None], asyncio.TimerHandle] = {}
         """The answers that wait until all locations have been checked once, each with its timeout timer."""
         self.requests_answered = 0
@@ -208,55 +212,63 @@ class _DiscoveryService:
 
         `loop` is the event loop on which `start_serving` is called.
         """
-        threads = InlineExecutor(partial(self._admit_request, loop))
+        threads = InlineExecutor(partial(self._answer_when_serving, loop))
         methods = {"DiscoverServices": self._discovery.discover, "DiscoverTopServices": self._discovery.discover_top}
         handlers: dict[str, grpc.RpcMethodHandler[Any, Any]] = {
             name: grpc.unary_unary_rpc_method_handler(
-                MethodBehavior(partial(self._answer_discovery, discover, SLOTS_PER_METHOD * number), threads),
+                RpcHandlerFunction(
+                    partial(self._answer_discovery, discover, COUNTERS_PER_RPC_METHOD * number), threads
+                ),
                 request_deserializer=_parse_discovery_request,
             )
             for number, (name, discover) in enumerate(methods.items())
         }
         handlers["FindXds"] = grpc.unary_unary_rpc_method_handler(
-            MethodBehavior(self._find_xds, InlineExecutor()),
+            RpcHandlerFunction(self._find_xds, InlineExecutor()),
             request_deserializer=make_safe_decoder(service_discovery_pb2.FindXdsRequest.FromString),
             response_serializer=service_discovery_pb2.FindXdsResponse.SerializeToString,
         )
         handlers["PollService"] = grpc.unary_unary_rpc_method_handler(
-            MethodBehavior(partial(self._answer_poll, loop), InlineExecutor(partial(self._admit_poll, loop))),
+            RpcHandlerFunction(
+                partial(self._answer_poll, loop), InlineExecutor(partial(self._answer_poll_when_ready, loop))
+            ),
             request_deserializer=_parse_poll_request,
         )
-        add_methods(server, _FULL_SERVICE_NAME, handlers)
+        add_rpc_handlers(server, _FULL_SERVICE_NAME, handlers)
 
-    def open(self) -> None:
+    def start_serving(self) -> None:
         """Answer the requests that have been waiting, and answer new requests at once from now on."""
-        self._is_open = True
+        self._is_serving = True
         for answer in list(self._waiting_answers):
-            self._release_answer(answer)
+            self._send_waiting_answer(answer)
 
-    def _admit_request(self, loop: asyncio.AbstractEventLoop, answer: Callable[[], None], _request: object) -> None:
+    def _answer_when_serving(
+        self, loop: asyncio.AbstractEventLoop, answer: Callable[[], None], _request: object
+    ) -> None:
         """Delay an answer until all locations have been checked once, or until a timeout passes.
 
         After the timeout, the answer comes from an incomplete view.
         """
-        if self._is_open:
+        if self._is_serving:
             answer()
         else:
-            loop.call_soon_threadsafe(self._wait_for_first_view, answer)
+            loop.call_soon_threadsafe(self._wait_for_initial_checks, answer)
 
-    def _wait_for_first_view(self, answer: Callable[[], None]) -> None:
-        if self._is_open:
+    def _wait_for_initial_checks(self, answer: Callable[[], None]) -> None:
+        if self._is_serving:
             answer()
         else:
             self._waiting_answers[answer] = asyncio.get_running_loop().call_later(
-                FIRST_VIEW_TIMEOUT_S, self._release_answer, answer
+                INITIAL_CHECKS_TIMEOUT_S, self._send_waiting_answer, answer
             )
 
-    def _release_answer(self, answer: Callable[[], None]) -> None:
+    def _send_waiting_answer(self, answer: Callable[[], None]) -> None:
         self._waiting_answers.pop(answer).cancel()
         answer()
 
-    def _admit_poll(self, loop: asyncio.AbstractEventLoop, answer: Callable[[], None], poll: object) -> None:
+    def _answer_poll_when_ready(
+        self, loop: asyncio.AbstractEventLoop, answer: Callable[[], None], poll: object
+    ) -> None:
         """Delay the answer to a long poll until the event loop has the response, so that no thread waits."""
         if isinstance(poll, _PendingPoll):
             self._forward_poll_to_loop(loop, poll).add_done_callback(lambda _: answer())
@@ -267,13 +279,13 @@ class _DiscoveryService:
         response = poll.response = Future()
 
         def forward() -> None:
-            if self._is_open:
+            if self._is_serving:
                 self._discovery.poll(poll.request, response.set_result)
             else:
                 # The client would drop the locations that are not checked yet.
                 response.set_result(None)
 
-        loop.call_soon_threadsafe(self._wait_for_first_view, forward)
+        loop.call_soon_threadsafe(self._wait_for_initial_checks, forward)
         return response
 
     def _answer_poll(
@@ -291,7 +303,7 @@ class _DiscoveryService:
         return response
 
     def _find_xds(self, request: Any, context: grpc.ServicerContext) -> service_discovery_pb2.FindXdsResponse:
-        refuse_undecodable(request, context)
+        refuse_undecodable_request(request, context)
         if self._xds is None:
             return service_discovery_pb2.FindXdsResponse()
         name = build_resource_name(request.scope, request.service_name)
@@ -306,7 +318,7 @@ class _DiscoveryService:
     ) -> bytes:
         if isinstance(request, str):
             context.abort(grpc.StatusCode.INVALID_ARGUMENT, request)
-        if not self._is_open and not self._discovery.has_registrations:
+        if not self._is_serving and not self._discovery.has_registrations:
             context.abort(
                 grpc.StatusCode.UNAVAILABLE, "the balancer has just started and does not know any location yet"
             )
@@ -316,8 +328,8 @@ class _DiscoveryService:
         with self._lock:
             self.requests_answered += 1
             if not locations:
-                self._counter.add(base + EMPTY_ANSWERS_SLOT)
-            self._counter.observe(DISCOVER_BUCKETS, time.monotonic() - arrived_at, base=base)
+                self._counter.add(base + EMPTY_ANSWER_COUNTER_INDEX)
+            self._counter.observe(DISCOVER_LATENCY_BUCKETS, time.monotonic() - arrived_at, base=base)
         return response
 
 
@@ -331,8 +343,8 @@ def _parse_discovery_request(raw: bytes) -> _DiscoveryRequest | str:
     scope, service_name, max_count = request.scope, request.service_name, request.max_count
     if max_count < 0:
         return f"max_count must be 0 (all) or more, got {max_count}"
-    if len(scope) > MAX_NAME_LENGTH or len(service_name) > MAX_NAME_LENGTH:
-        return _check_names(scope=scope, service_name=service_name)
+    if len(scope) > MAX_SERVICE_NAME_LENGTH or len(service_name) > MAX_SERVICE_NAME_LENGTH:
+        return _check_name_lengths(scope=scope, service_name=service_name)
     return _DiscoveryRequest(scope, service_name, max_count, arrived_at)
 
 
@@ -342,15 +354,15 @@ def _parse_poll_request(raw: bytes) -> _PendingPoll | str:
         request = service_discovery_pb2.PollServiceRequest.FromString(raw)
     except DecodeError:
         return UNDECODABLE_REQUEST_DETAILS
-    error = _check_names(scope=request.scope, service_name=request.service_name, client_id=request.client_id)
+    error = _check_name_lengths(scope=request.scope, service_name=request.service_name, client_id=request.client_id)
     return error or _PendingPoll(request)
 
 
-def _check_names(**names: str) -> str:
+def _check_name_lengths(**names: str) -> str:
     """Return an error message if one of the given request fields is too long, else an empty text."""
     for field, name in names.items():
-        if len(name) > MAX_NAME_LENGTH:
-            return f"{field} must be at most {MAX_NAME_LENGTH} characters, got {len(name)}"
+        if len(name) > MAX_SERVICE_NAME_LENGTH:
+            return f"{field} must be at most {MAX_SERVICE_NAME_LENGTH} characters, got {len(name)}"
     return ""
 
 
@@ -386,10 +398,12 @@ class _HealthService:
             "response_serializer": health_pb2.HealthCheckResponse.SerializeToString,
         }
         handlers = {
-            "Check": grpc.unary_unary_rpc_method_handler(MethodBehavior(self._check, threads), **codecs),
-            "Watch": grpc.unary_stream_rpc_method_handler(MethodBehavior(self._watch, threads, pushes=True), **codecs),
+            "Check": grpc.unary_unary_rpc_method_handler(RpcHandlerFunction(self._check, threads), **codecs),
+            "Watch": grpc.unary_stream_rpc_method_handler(
+                RpcHandlerFunction(self._watch, threads, pushes=True), **codecs
+            ),
         }
-        add_methods(server, _HEALTH_SERVICE_NAME, handlers)
+        add_rpc_handlers(server, _HEALTH_SERVICE_NAME, handlers)
 
     def set_state(self, state: FrontendState) -> None:
         """Change the state and notify all streams."""
@@ -398,14 +412,14 @@ class _HealthService:
             self._threads.submit(watcher.send_current_status)
 
     def _check(self, request: Any, context: grpc.ServicerContext) -> Any:
-        refuse_undecodable(request, context)
+        refuse_undecodable_request(request, context)
         status = self.get_status(request.service)
         if status == health_pb2.HealthCheckResponse.SERVICE_UNKNOWN:
             context.abort(grpc.StatusCode.NOT_FOUND, "the service is unknown")
         return health_pb2.HealthCheckResponse(status=status)
 
     def _watch(self, request: Any, context: grpc.ServicerContext, send: Callable[[Any], None]) -> None:
-        refuse_undecodable(request, context)
+        refuse_undecodable_request(request, context)
         watcher = _HealthStream(self, request.service, send)
         self._watchers.add(watcher)
         if context.add_callback(partial(self._watchers.discard, watcher)):
@@ -470,7 +484,7 @@ class _ReflectionService:
             request_deserializer=make_safe_decoder(reflection_pb2.ServerReflectionRequest.FromString),
             response_serializer=reflection_pb2.ServerReflectionResponse.SerializeToString,
         )
-        add_methods(server, reflection.SERVICE_NAME, {"ServerReflectionInfo": handler})
+        add_rpc_handlers(server, reflection.SERVICE_NAME, {"ServerReflectionInfo": handler})
 
     def _serve_reflection_stream(self, requests: Iterator[Any], context: grpc.ServicerContext) -> Iterator[Any]:
         if not self._stream_slots.acquire(blocking=False):
@@ -483,5 +497,5 @@ class _ReflectionService:
 
 def _iter_decodable_requests(requests: Iterator[Any], context: grpc.ServicerContext) -> Iterator[Any]:
     for request in requests:
-        refuse_undecodable(request, context)
+        refuse_undecodable_request(request, context)
         yield request

@@ -31,7 +31,7 @@ _LOCATIONS_PER_DATAGRAM = 100
 
 _MAX_DATAGRAM_BYTES = 65_536
 _SOCKET_CHECK_INTERVAL_S = 1.0
-_MAX_READS = 64
+_MAX_DATAGRAMS_PER_READ = 64
 """The most datagrams that are read before other tasks on the loop may run."""
 
 log = logging.getLogger(__name__)
@@ -76,14 +76,14 @@ class HandOutExchange:
             count: The number of all frontends.
         """
         self._directory = directory
-        self._number = number
+        self._frontend_number = number
         self._other_frontends = [other for other in range(1, count + 1) if other != number]
         self._listener: HandOutListener = lambda _: None
         self._on_report: Callable[[ClientReport], None] = lambda _: None
         self._socket: socket.socket | None = None
         self._directory_fd = -1
         self._socket_check_timer: asyncio.TimerHandle | None = None
-        self._has_failed = False
+        self._has_socket_creation_failed = False
 
     def start(self, listener: HandOutListener, on_report: Callable[[ClientReport], None]) -> None:
         """Create the socket, and pass the other frontends' hand-outs and client reports to the callbacks."""
@@ -93,21 +93,21 @@ class HandOutExchange:
     def _ensure_socket(self) -> None:
         """Create the socket if it or its file is missing, and schedule the next check in a second."""
         self._socket_check_timer = asyncio.get_running_loop().call_later(_SOCKET_CHECK_INTERVAL_S, self._ensure_socket)
-        if self._is_reachable():
+        if self._is_socket_reachable():
             return
         self._close_socket()
         try:
             self._open_socket()
         except OSError as error:
-            if not self._has_failed:
+            if not self._has_socket_creation_failed:
                 log.warning(
                     "cannot receive hand-outs of other frontends: no socket in %s: %s", self._directory, error.strerror
                 )
-            self._has_failed = True
+            self._has_socket_creation_failed = True
         else:
-            self._has_failed = False
+            self._has_socket_creation_failed = False
 
-    def _is_reachable(self) -> bool:
+    def _is_socket_reachable(self) -> bool:
         """Return whether the other frontends can still reach this socket by its path.
 
         The file or its directory may have been replaced.
@@ -116,8 +116,8 @@ class HandOutExchange:
             return False
         try:
             in_ours, in_named = (
-                Path(self._build_socket_path(self._number)).stat(),
-                (self._directory / _format_socket_name(self._number)).stat(),
+                Path(self._build_socket_path(self._frontend_number)).stat(),
+                (self._directory / _format_socket_name(self._frontend_number)).stat(),
             )
         except OSError:
             return False
@@ -127,8 +127,8 @@ class HandOutExchange:
         # Through a descriptor of the directory, because the path of a socket must be short.
         self._directory_fd = os.open(self._directory, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
-        (self._directory / _format_socket_name(self._number)).unlink(missing_ok=True)
-        self._socket.bind(self._build_socket_path(self._number))
+        (self._directory / _format_socket_name(self._frontend_number)).unlink(missing_ok=True)
+        self._socket.bind(self._build_socket_path(self._frontend_number))
         asyncio.get_running_loop().add_reader(self._socket, self._receive, self._listener)
 
     def broadcast_hand_outs(self, locations: Sequence[Location]) -> None:
@@ -175,7 +175,7 @@ class HandOutExchange:
         return f"/proc/self/fd/{self._directory_fd}/{_format_socket_name(number)}"
 
     def _receive(self, listener: HandOutListener) -> None:
-        for _ in range(_MAX_READS):
+        for _ in range(_MAX_DATAGRAMS_PER_READ):
             if self._socket is None:
                 return
             try:
@@ -222,7 +222,7 @@ def _encode_report(report: ClientReport) -> Iterator[bytes]:
             "client": f"{report.client} {start}",
             "service": report.service,
             "places": places[start : start + _LOCATIONS_PER_DATAGRAM],
-            "has_caller_errors": report.has_caller_errors,
+            "has_caller_errors": report.counts_caller_errors,
         }
         yield json.dumps(content, separators=(",", ":")).encode()
 

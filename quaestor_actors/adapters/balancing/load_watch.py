@@ -35,7 +35,7 @@ from quaestor_actors.core.balancing.orca import OrcaLoad, parse_orca_load
 from quaestor_actors.core.location import Registration
 from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc, orca_pb2
 
-MIN_READ_INTERVAL_S = 0.002
+MIN_LOAD_STREAM_READ_INTERVAL_S = 0.002
 """The minimum seconds between two reads from a stream of load reports.
 
 Workers with our library send at most one report in 5 ms.
@@ -51,7 +51,7 @@ A server may have a longer minimum: 30 s in gRPC for Go.
 
 ORCA_RETRY_S = 5.0
 
-_WATCH_END_BY_STATUS = {
+_WATCH_END_REASON_BY_STATUS = {
     grpc.StatusCode.UNIMPLEMENTED: WatchEndReason.UNKNOWN,
     grpc.StatusCode.RESOURCE_EXHAUSTED: WatchEndReason.CROWDED,
     grpc.StatusCode.OUT_OF_RANGE: WatchEndReason.UNMONITORED,
@@ -99,10 +99,10 @@ class _LoadConnection:
 
 
 @dataclass(slots=True, kw_only=True)
-class _OpenCalls:
+class _OpenLoadCalls:
     """The running RPCs with which the balancer gets the load of one location."""
 
-    server: _LoadConnection
+    connection: _LoadConnection
     request: load_reporting_pb2.LoadReportRequest
     watch_task: asyncio.Task[None] | None = None
     report_task: asyncio.Task[None] | None = None
@@ -142,10 +142,10 @@ class LoadWatch:
         self._loop = loop
         self._response_timeout_s = response_timeout_s
         self._listener = listener
-        self._is_server_responsive = is_server_responsive or _assume_hung
+        self._is_server_responsive = is_server_responsive or _assume_server_is_hung
         self._schedule: LoadSchedule[Registration] = LoadSchedule()
-        self._calls: dict[Registration, _OpenCalls] = {}
-        self._servers: dict[grpc.aio.Channel, _LoadConnection] = {}
+        self._calls_by_registration: dict[Registration, _OpenLoadCalls] = {}
+        self._connections_by_channel: dict[grpc.aio.Channel, _LoadConnection] = {}
         self._timer: asyncio.TimerHandle | None = None
 
     def start(self, registration: Registration, channel: grpc.aio.Channel, *, is_watchable: bool = True) -> None:
@@ -155,12 +155,12 @@ class LoadWatch:
         """
         self.stop(registration)
         location = registration.location
-        if (server := self._servers.get(channel)) is None:
+        if (server := self._connections_by_channel.get(channel)) is None:
             stub = load_reporting_pb2_grpc.LoadReportingGrpcStub(channel)
-            server = self._servers[channel] = _LoadConnection(channel=channel, stub=stub)
+            server = self._connections_by_channel[channel] = _LoadConnection(channel=channel, stub=stub)
         server.location_count += 1
-        self._calls[registration] = _OpenCalls(
-            server=server,
+        self._calls_by_registration[registration] = _OpenLoadCalls(
+            connection=server,
             request=load_reporting_pb2.LoadReportRequest(scope=location.scope, service_name=location.service_name),
             may_watch_orca=is_watchable,
         )
@@ -168,14 +168,14 @@ class LoadWatch:
 
     def stop(self, registration: Registration) -> None:
         """Stop monitoring a location's load and cancel its open calls, if the location is known."""
-        calls = self._calls.pop(registration, None)
+        calls = self._calls_by_registration.pop(registration, None)
         if calls is None:
             return
         self._schedule.stop_monitoring(registration)
         calls.cancel()
-        calls.server.location_count -= 1
-        if not calls.server.location_count:
-            del self._servers[calls.server.channel]
+        calls.connection.location_count -= 1
+        if not calls.connection.location_count:
+            del self._connections_by_channel[calls.connection.channel]
 
     def record_demand(self) -> None:
         """Record that a client has asked for the best locations, so their loads must be fresh from now on."""
@@ -187,7 +187,7 @@ class LoadWatch:
 
     def close(self) -> None:
         """Stop monitoring the load of all locations."""
-        for registration in list(self._calls):
+        for registration in list(self._calls_by_registration):
             self.stop(registration)
         if self._timer is not None:
             self._timer.cancel()
@@ -197,13 +197,17 @@ class LoadWatch:
         for effect in effects:
             match effect:
                 case WatchLoad(key):
-                    self._calls[key].watch_task = self._loop.spawn(self._watch_load(key, self._calls[key]))
+                    self._calls_by_registration[key].watch_task = self._loop.spawn(
+                        self._watch_load(key, self._calls_by_registration[key])
+                    )
                 case PollLoad(key):
-                    self._calls[key].report_task = self._loop.spawn(self._request_load(key, self._calls[key]))
+                    self._calls_by_registration[key].report_task = self._loop.spawn(
+                        self._request_load(key, self._calls_by_registration[key])
+                    )
                 case MarkLoadUnknown(key, reason, is_busy=True):
                     self._listener.on_location_busy(key, reason)
-                case MarkLoadUnknown(key, reason, is_refusal=True):
-                    calls = self._calls[key]
+                case MarkLoadUnknown(key, reason, reports_no_load=True):
+                    calls = self._calls_by_registration[key]
                     if calls.may_watch_orca and calls.orca_task is None:
                         calls.orca_task = self._loop.spawn(self._watch_orca(key, calls))
                     self._listener.on_load_refused(key, reason)
@@ -212,19 +216,19 @@ class LoadWatch:
                 case WakeUp(at):
                     if self._timer is not None:
                         self._timer.cancel()
-                    self._timer = self._loop.call_later(at - self._loop.time(), self._wake)
+                    self._timer = self._loop.call_later(at - self._loop.time(), self._on_schedule_timer)
                 case _:
                     assert_never(effect)
 
-    def _wake(self) -> None:
+    def _on_schedule_timer(self) -> None:
         self._timer = None
-        self._perform_effects(self._schedule.wake(now=self._loop.time()))
+        self._perform_effects(self._schedule.on_wake_up(now=self._loop.time()))
 
-    async def _watch_load(self, registration: Registration, calls: _OpenCalls) -> None:
+    async def _watch_load(self, registration: Registration, calls: _OpenLoadCalls) -> None:
         end, reason = WatchEndReason.BROKEN, "the server ended the watch"
-        last, report, read_at = None, None, -MIN_READ_INTERVAL_S
+        last, report, read_at = None, None, -MIN_LOAD_STREAM_READ_INTERVAL_S
         try:
-            async for response in calls.server.stub.WatchLoad(calls.request):
+            async for response in calls.connection.stub.WatchLoad(calls.request):
                 now = self._loop.time()
                 self._schedule.on_load_reported(registration, now=now)
                 if report is not None and response == last:
@@ -232,26 +236,26 @@ class LoadWatch:
                 else:
                     last, report = response, _to_load_report(response)
                     self._listener.on_load_pushed(registration, report)
-                if now - read_at < MIN_READ_INTERVAL_S:
-                    await asyncio.sleep(MIN_READ_INTERVAL_S)
+                if now - read_at < MIN_LOAD_STREAM_READ_INTERVAL_S:
+                    await asyncio.sleep(MIN_LOAD_STREAM_READ_INTERVAL_S)
                 read_at = now
         except grpc.aio.AioRpcError as error:
-            end = _WATCH_END_BY_STATUS.get(error.code(), WatchEndReason.BROKEN)
+            end = _WATCH_END_REASON_BY_STATUS.get(error.code(), WatchEndReason.BROKEN)
             reason = self._describe_rpc_error(registration, calls, error)
         effects = self._schedule.on_watch_ended(registration, end, reason=reason, now=self._loop.time())
         self._perform_effects(effects)
 
-    async def _watch_orca(self, registration: Registration, calls: _OpenCalls) -> None:
+    async def _watch_orca(self, registration: Registration, calls: _OpenLoadCalls) -> None:
         request = orca_pb2.OrcaLoadReportRequest()
         request.report_interval.seconds = ORCA_INTERVAL_S
-        method: Any = calls.server.channel.unary_stream(ORCA_METHOD)
+        method: Any = calls.connection.channel.unary_stream(ORCA_METHOD)
         while True:
             call, has_reported = method(request.SerializeToString()), False
             try:
                 async for raw in call:
                     self._listener.on_orca_reported(registration, _decode_orca_load(raw))
                     has_reported = True
-                    await asyncio.sleep(MIN_READ_INTERVAL_S)
+                    await asyncio.sleep(MIN_LOAD_STREAM_READ_INTERVAL_S)
             except grpc.aio.AioRpcError as error:
                 if not has_reported and error.code() is not grpc.StatusCode.UNAVAILABLE:
                     # It has no such method, or does not let us call it.
@@ -262,7 +266,7 @@ class LoadWatch:
                 self._listener.on_orca_reported(registration, None)
             await asyncio.sleep(ORCA_RETRY_S)
 
-    async def _request_load(self, registration: Registration, calls: _OpenCalls) -> None:
+    async def _request_load(self, registration: Registration, calls: _OpenLoadCalls) -> None:
         self._listener.on_load_requested(registration)
         answer, reason, is_busy = LoadPollResult.REPORT, "", False
         liveness_checks: list[asyncio.Task[bool]] = []
@@ -297,11 +301,13 @@ class LoadWatch:
         )
         self._perform_effects(effects)
 
-    async def _call_report_load(self, calls: _OpenCalls) -> load_reporting_pb2.LoadReportResponse:
-        return await calls.server.stub.ReportLoad(calls.request, timeout=self._response_timeout_s)
+    async def _call_report_load(self, calls: _OpenLoadCalls) -> load_reporting_pb2.LoadReportResponse:
+        return await calls.connection.stub.ReportLoad(calls.request, timeout=self._response_timeout_s)
 
-    def _describe_rpc_error(self, registration: Registration, calls: _OpenCalls, error: grpc.aio.AioRpcError) -> str:
-        if (cause := explain_connection_failure(calls.server.channel, error)) is not None:
+    def _describe_rpc_error(
+        self, registration: Registration, calls: _OpenLoadCalls, error: grpc.aio.AioRpcError
+    ) -> str:
+        if (cause := explain_connection_failure(calls.connection.channel, error)) is not None:
             return f"no connection to {registration.location.address}: {to_printable_line(cause)}"
         match error.code():
             case grpc.StatusCode.DEADLINE_EXCEEDED:
@@ -317,7 +323,7 @@ class LoadWatch:
                 return f"ReportLoad failed: {code.name}: {to_printable_line(error.details())}"
 
 
-async def _assume_hung(_registration: Registration, _timeout_s: float) -> bool:
+async def _assume_server_is_hung(_registration: Registration, _timeout_s: float) -> bool:
     return False
 
 

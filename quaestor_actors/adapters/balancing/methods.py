@@ -20,7 +20,7 @@ from google.protobuf.message import DecodeError
 UNDECODABLE_REQUEST_DETAILS: Final = "the request is not a message of this method"
 """The details of the status INVALID_ARGUMENT for a request that cannot be decoded."""
 
-_UNDECODABLE: Final = object()
+_UNDECODABLE_REQUEST: Final = object()
 """The placeholder for a request that cannot be decoded, until its method refuses it."""
 
 log = logging.getLogger(__name__)
@@ -40,9 +40,9 @@ class _GrpcInternals(NamedTuple):
     """The private parts of gRPC's own code that `InlineExecutor` needs."""
 
     receive_message: Callable[..., Callable[[Any], Any]]
-    is_active: Callable[[Any], bool]
+    is_rpc_active: Callable[[Any], bool]
     token: str
-    operation: Callable[[int], Any]
+    receive_message_operation: Callable[[int], Any]
 
 
 def _load_grpc_internals() -> _GrpcInternals | None:
@@ -88,7 +88,7 @@ class InlineExecutor(ThreadPoolExecutor):
         `gate` decides when the method of each request runs.
         """
         super().__init__(thread_name_prefix="answer")
-        self._gate = gate
+        self._request_gate = gate
 
     def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
         """Start receiving a call's request, and run its handler on gRPC's thread when the request arrives.
@@ -104,7 +104,7 @@ class InlineExecutor(ThreadPoolExecutor):
 
         def answer() -> None:
             # The client may have given up at the gate.
-            if grpc_own.is_active(state):
+            if grpc_own.is_rpc_active(state):
                 fn(run, rpc_event, state, behaviour, lambda: message, decode, encode)
 
         def on_received(event: Any) -> Any:
@@ -113,20 +113,20 @@ class InlineExecutor(ThreadPoolExecutor):
             message, state.request = state.request, None
             if message is not None:
                 self._run_through_gate(answer, message)
-            elif grpc_own.is_active(state):
+            elif grpc_own.is_rpc_active(state):
                 # The client ended the call without a message. gRPC knows how to refuse that.
                 super(InlineExecutor, self).submit(fn, *args)
             return ended
 
         state.due.add(grpc_own.token)
-        rpc_event.call.start_server_batch((grpc_own.operation(0),), on_received)
+        rpc_event.call.start_server_batch((grpc_own.receive_message_operation(0),), on_received)
         return _DONE_FUTURE
 
     def _run_through_gate(self, function: Callable[[], Any], request: Any) -> None:
-        if self._gate is None:
+        if self._request_gate is None:
             function()
         else:
-            self._gate(function, request)
+            self._request_gate(function, request)
 
 
 class ThreadPerCallExecutor(ThreadPoolExecutor):
@@ -145,7 +145,7 @@ class ThreadPerCallExecutor(ThreadPoolExecutor):
         return _DONE_FUTURE
 
 
-class MethodBehavior:
+class RpcHandlerFunction:
     """Wraps an RPC handler with the attributes that tell gRPC on which threads to run it.
 
     A bound method cannot have such attributes.
@@ -165,7 +165,7 @@ class MethodBehavior:
         return self._function(*arguments)
 
 
-def add_methods(server: grpc.Server, service: str, handlers: dict[str, grpc.RpcMethodHandler[Any, Any]]) -> None:
+def add_rpc_handlers(server: grpc.Server, service: str, handlers: dict[str, grpc.RpcMethodHandler[Any, Any]]) -> None:
     """Register a service's RPC handlers with a gRPC server, as generated code does."""
     server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(service, handlers),))
     server.add_registered_method_handlers(service, handlers)
@@ -181,12 +181,12 @@ def make_safe_decoder(decode: Callable[[bytes], Any]) -> Callable[[bytes], Any]:
         try:
             return decode(raw)
         except DecodeError:
-            return _UNDECODABLE
+            return _UNDECODABLE_REQUEST
 
     return decode_or_flag
 
 
-def refuse_undecodable(request: Any, context: grpc.ServicerContext) -> None:
+def refuse_undecodable_request(request: Any, context: grpc.ServicerContext) -> None:
     """End the call if its request could not be decoded."""
-    if request is _UNDECODABLE:
+    if request is _UNDECODABLE_REQUEST:
         context.abort(grpc.StatusCode.INVALID_ARGUMENT, UNDECODABLE_REQUEST_DETAILS)

@@ -18,23 +18,23 @@ from typing import Any, Final
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.ranking import (
     Candidate,
-    IncrementalOrder,
+    IncrementalRanking,
     KeyedRanking,
     LeastLoaded,
-    OrderChange,
     OriginalRanking,
     Ranking,
+    RankingUpdate,
 )
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.spec import BalancerSpec
 from quaestor_actors.errors import ConfigError, ConfigFault
 
 ENTRY_POINT_GROUP: Final = "quaestor_actors.rankings"
-CONFIG_KEY: Final = "loadBalancerConfig.ranking"
+RANKING_CONFIG_KEY: Final = "loadBalancerConfig.ranking"
 
-LEAST_LOADED: Final = "least_loaded"
-ORIGINAL: Final = "original"
-BUILT_IN_RANKINGS: Final = (LEAST_LOADED, ORIGINAL)
+LEAST_LOADED_RANKING: Final = "least_loaded"
+ORIGINAL_RANKING: Final = "original"
+BUILT_IN_RANKINGS: Final = (LEAST_LOADED_RANKING, ORIGINAL_RANKING)
 """The names of the built-in rankings, which entry points cannot use."""
 
 _TEST_CANDIDATES: Final = tuple(
@@ -68,9 +68,9 @@ def load_ranking(name: str, *, recently_used_timeout_s: float, seed: int = 0) ->
     Raises:
         ConfigError: The ranking does not exist, or cannot be imported, made or used.
     """
-    if name == LEAST_LOADED:
+    if name == LEAST_LOADED_RANKING:
         return LeastLoaded(recently_used_timeout_s=recently_used_timeout_s, seed=seed)
-    if name == ORIGINAL:
+    if name == ORIGINAL_RANKING:
         return OriginalRanking(recently_used_timeout_s=recently_used_timeout_s)
     factory = _load_by_import_path(name) if ":" in name else _load_by_entry_point(name)
     try:
@@ -169,9 +169,9 @@ def _validate_ranking(name: str, ranking: Any) -> None:
 
 
 def _rank_incrementally(ranking: KeyedRanking) -> list[Candidate]:
-    order = IncrementalOrder(ranking)
-    order.update([OrderChange(candidate.location, candidate) for candidate in _TEST_CANDIDATES], now=0.0)
-    return order.list_best(0, now=0.0)
+    order = IncrementalRanking(ranking)
+    order.update([RankingUpdate(candidate.location, candidate) for candidate in _TEST_CANDIDATES], now=0.0)
+    return order.list_best_candidates(0, now=0.0)
 
 
 def _suggest_close_name(word: str, known: Iterable[str]) -> str:
@@ -185,7 +185,7 @@ def _summarize_exception(error: BaseException) -> str:
 
 
 def _build_config_error(message: str, *, may_pass: bool = False) -> ConfigError:
-    problem = ConfigFault(file="", line=0, column=0, path=CONFIG_KEY, message=message, may_pass=may_pass)
+    problem = ConfigFault(file="", line=0, column=0, path=RANKING_CONFIG_KEY, message=message, may_pass=may_pass)
     return ConfigError((problem,))
 
 

@@ -18,11 +18,11 @@ from quaestor_actors.core.spec import BalancerSpec
 from quaestor_actors.core.xds.names import build_resource_name
 from quaestor_actors.rpc.service_discovery_pb2 import PollServiceRequest, PollServiceResponse
 
-HOLD_S = 1.0
-QUIET_HOLD_S = 3.0
+LONG_POLL_TIMEOUT_S = 1.0
+LONG_POLL_NO_LOADS_TIMEOUT_S = 3.0
 """The maximum seconds that a long poll is held if clients need no current loads of the service.
 
-For other services the maximum is `HOLD_S`.
+For other services the maximum is `LONG_POLL_TIMEOUT_S`.
 
 The next request brings the client's next report. Each request costs a Python client as much as several calls.
 """
@@ -30,13 +30,13 @@ The next request brings the client's next report. Each request costs a Python cl
 RESPONSE_CACHE_S = 0.05
 """The seconds for which a `PollService` response is cached and reused for other clients."""
 
-Reply = Callable[[bytes], None]
+PollReplyCallback = Callable[[bytes], None]
 
 
 class _CachedPollResponse(NamedTuple):
     version: str
     encoded_message: bytes
-    hold_s: float
+    long_poll_timeout_s: float
 
 
 class ServicePolls:
@@ -62,8 +62,8 @@ class ServicePolls:
         self._view = view
         self._traffic = traffic
         self._on_report = on_report
-        self._has_own_ranking = has_own_ranking
-        self._waiting_replies: dict[ServiceKey, dict[Reply, tuple[str, asyncio.TimerHandle]]] = {}
+        self._has_custom_ranking = has_own_ranking
+        self._waiting_replies: dict[ServiceKey, dict[PollReplyCallback, tuple[str, asyncio.TimerHandle]]] = {}
         """The reply callbacks of the waiting long polls, by service.
 
         Each has the version that its client has, and its timer.
@@ -71,15 +71,15 @@ class ServicePolls:
         self._responses: dict[ServiceKey, _CachedPollResponse] = {}
         self._changed_services: set[ServiceKey] = set()
 
-    def handle_poll(self, request: PollServiceRequest, reply: Reply) -> None:
+    def handle_poll(self, request: PollServiceRequest, reply: PollReplyCallback) -> None:
         """Pass on the call counts in a long poll, and reply when the service has changed or the poll times out."""
         service = request.scope, request.service_name
         if request.client_id:
-            self._on_report(self._read_report(request))
+            self._on_report(self._parse_client_report(request))
         if (response := self._get_cached_response(service)).version != request.version:
             reply(response.encoded_message)
             return
-        timer = asyncio.get_running_loop().call_later(response.hold_s, self._release_poll, service, reply)
+        timer = asyncio.get_running_loop().call_later(response.long_poll_timeout_s, self._answer_poll, service, reply)
         self._waiting_replies.setdefault(service, {})[reply] = request.version, timer
 
     def refresh(self, services: Iterable[ServiceKey]) -> None:
@@ -91,30 +91,30 @@ class ServicePolls:
             self._responses.pop(service, None)
             if service in self._waiting_replies:
                 if not self._changed_services:
-                    asyncio.get_running_loop().call_soon(self._release_changed)
+                    asyncio.get_running_loop().call_soon(self._answer_changed_polls)
                 self._changed_services.add(service)
 
     def release_all(self) -> None:
         """Reply to all waiting long polls, so that none of them delays a stop."""
         for service, replies in list(self._waiting_replies.items()):
             for reply in list(replies):
-                self._release_poll(service, reply)
+                self._answer_poll(service, reply)
 
-    def _release_changed(self) -> None:
+    def _answer_changed_polls(self) -> None:
         changed, self._changed_services = self._changed_services, set()
         for service in changed:
             for reply, (version, _) in list(self._waiting_replies.get(service, {}).items()):
                 if version != self._get_cached_response(service).version:
-                    self._release_poll(service, reply)
+                    self._answer_poll(service, reply)
 
-    def _release_poll(self, service: ServiceKey, reply: Reply) -> None:
+    def _answer_poll(self, service: ServiceKey, reply: PollReplyCallback) -> None:
         replies = self._waiting_replies[service]
         replies.pop(reply)[1].cancel()
         if not replies:
             del self._waiting_replies[service]
         reply(self._get_cached_response(service).encoded_message)
 
-    def _read_report(self, request: PollServiceRequest) -> ClientReport:
+    def _parse_client_report(self, request: PollServiceRequest) -> ClientReport:
         service = request.scope, request.service_name
         known = self._view().services.get(service, ()) if request.calls else ()
         locations = {(each.host_name, each.port): each for each in known}
@@ -136,7 +136,7 @@ class ServicePolls:
         message = PollServiceResponse(
             affinity_key=spec.affinity_key or "",
             same_host_first=spec.same_host_first,
-            has_own_ranking=self._has_own_ranking,
+            has_own_ranking=self._has_custom_ranking,
         )
         entries = list_usable_entries(self._view(), scope=service[0], service_name=service[1])
         locations = sorted((each.registration.location for each in entries), key=lambda at: (at.host_name, at.port))
@@ -147,7 +147,7 @@ class ServicePolls:
                 port=location.port,
                 share=shares.get(location),
                 capacity=load.request_capacity,
-                reports_load=self._traffic.find_report(location) is not None,
+                reports_load=self._traffic.find_load_report(location) is not None,
             )
         message.version = blake2b(message.SerializeToString(deterministic=True), digest_size=8).hexdigest()
         for member, load in zip(message.members, loads, strict=True):
@@ -159,4 +159,8 @@ class ServicePolls:
                 member.started = load.started_requests
         has_loads = any(each.reports_load or each.HasField("load_rate") for each in message.members)
         is_quiet = not (has_loads or shares or spec.same_host_first or spec.request_capacity)
-        return _CachedPollResponse(message.version, message.SerializeToString(), QUIET_HOLD_S if is_quiet else HOLD_S)
+        return _CachedPollResponse(
+            message.version,
+            message.SerializeToString(),
+            LONG_POLL_NO_LOADS_TIMEOUT_S if is_quiet else LONG_POLL_TIMEOUT_S,
+        )

@@ -21,7 +21,7 @@ The next request then gets the address once more, and starts a lookup.
 FAILED_LOOKUP_TTL_S = 1.0
 """The seconds after which a name without a usable address is looked up again."""
 
-FORGET_UNUSED_AFTER_S = 600.0
+UNUSED_ADDRESS_EXPIRY_S = 600.0
 """The seconds without a lookup after which an address is dropped from the cache.
 
 Members keep taking new free ports.
@@ -64,10 +64,10 @@ class AddressResolver:
 
     def __init__(self) -> None:
         """Create a resolver with an empty cache."""
-        self._results: dict[_HostAndPort, _LookupResult] = {}
+        self._lookup_results: dict[_HostAndPort, _LookupResult] = {}
         """The result of the last lookup of each server, oldest first."""
         self._lookup_tasks: dict[_HostAndPort, asyncio.Task[_LookupResult]] = {}
-        self._lookup_slots = asyncio.Semaphore(MAX_CONCURRENT_LOOKUPS)
+        self._lookup_semaphore = asyncio.Semaphore(MAX_CONCURRENT_LOOKUPS)
 
     async def resolve(self, host_name: str, port: int) -> str:
         """Return the IP address of a location as a literal.
@@ -84,7 +84,9 @@ class AddressResolver:
         server = host_name, port
         # The other callers keep waiting if this one is cancelled.
         result = (
-            await asyncio.shield(self._lookup_tasks[server]) if server in self._lookup_tasks else self._results[server]
+            await asyncio.shield(self._lookup_tasks[server])
+            if server in self._lookup_tasks
+            else self._lookup_results[server]
         )
         if not result.address:
             raise OSError(result.failure)
@@ -95,7 +97,7 @@ class AddressResolver:
         if is_ip_literal(host_name):
             return host_name
         server = host_name, port
-        result = self._results.get(server)
+        result = self._lookup_results.get(server)
         if server not in self._lookup_tasks and (result is None or result.is_stale(asyncio.get_running_loop().time())):
             self._lookup_tasks[server] = asyncio.create_task(self._look_up(server, result))
         return None if result is None else result.address or None
@@ -105,13 +107,13 @@ class AddressResolver:
 
         Call this for a lost server, which may come back elsewhere.
         """
-        self._results.pop((host_name, port), None)
+        self._lookup_results.pop((host_name, port), None)
         self._lookup_tasks.pop((host_name, port), None)
 
     async def _look_up(self, server: _HostAndPort, previous: _LookupResult | None) -> _LookupResult:
         loop, (host_name, port) = asyncio.get_running_loop(), server
         try:
-            async with self._lookup_slots:
+            async with self._lookup_semaphore:
                 result = _LookupResult(address=await _find_accepting_address(host_name, port), ended_at=loop.time())
         except OSError as error:
             result = _LookupResult(
@@ -128,14 +130,14 @@ class AddressResolver:
                 )
         if self._lookup_tasks.get(server) is asyncio.current_task():
             del self._lookup_tasks[server]
-            self._results.pop(server, None)
-            self._results[server] = result
-            self._forget_unused(result.ended_at)
+            self._lookup_results.pop(server, None)
+            self._lookup_results[server] = result
+            self._forget_unused_addresses(result.ended_at)
         return result
 
-    def _forget_unused(self, now: float) -> None:
-        while self._results[oldest := next(iter(self._results))].ended_at < now - FORGET_UNUSED_AFTER_S:
-            del self._results[oldest]
+    def _forget_unused_addresses(self, now: float) -> None:
+        while self._lookup_results[oldest := next(iter(self._lookup_results))].ended_at < now - UNUSED_ADDRESS_EXPIRY_S:
+            del self._lookup_results[oldest]
 
 
 async def _find_accepting_address(host_name: str, port: int) -> str:

@@ -10,20 +10,20 @@ import asyncio
 from types import TracebackType
 from typing import Self
 
-SLEEP_SLICES = 4
+SLEEP_SLICE_COUNT = 4
 """The number of short sleeps into which a sleep is split, to notice when the process was suspended."""
 
-SLICE_TOLERANCE_S = 0.1
+SLEEP_SLICE_TOLERANCE_S = 0.1
 """The seconds beyond twice its length that a short sleep may take before it counts as a suspension."""
 
 
 async def sleep_awake(seconds: float) -> None:
     """Sleep until this process has been running for this many seconds."""
-    loop, slice_s, left = asyncio.get_running_loop(), seconds / SLEEP_SLICES, SLEEP_SLICES
+    loop, slice_s, left = asyncio.get_running_loop(), seconds / SLEEP_SLICE_COUNT, SLEEP_SLICE_COUNT
     while left:
         began = loop.time()
         await asyncio.sleep(slice_s)
-        if loop.time() - began < 2 * slice_s + SLICE_TOLERANCE_S:
+        if loop.time() - began < 2 * slice_s + SLEEP_SLICE_TOLERANCE_S:
             left -= 1
 
 

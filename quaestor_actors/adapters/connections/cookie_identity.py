@@ -30,9 +30,9 @@ if TYPE_CHECKING:
     from cryptography import x509
     from cryptography.hazmat.primitives.asymmetric import ec
 
-HOST_NAME = "quaestor"
+CERTIFICATE_HOST_NAME = "quaestor"
 """The host name for which every cookie certificate is valid, whatever its host's address is."""
-TIMEOUT_S = 20.0
+IDENTITY_SUBPROCESS_TIMEOUT_S = 20.0
 
 _CURVE_ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 """The order of the elliptic curve P-256, which is the upper bound for a private key."""
@@ -68,7 +68,9 @@ def make_identity_in_subprocess(cookie_file: str, addresses: Iterable[str]) -> C
         *addresses,
     ]
     try:
-        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=TIMEOUT_S)
+        done = subprocess.run(
+            command, capture_output=True, text=True, check=False, timeout=IDENTITY_SUBPROCESS_TIMEOUT_S
+        )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise OperationError(f"cannot make a certificate from {cookie_file}: {error}") from error
     if done.returncode:
@@ -117,9 +119,11 @@ def make_identity(cookie: bytes, addresses: Iterable[str]) -> CookieIdentity:
         .sign(ca_key, SHA256())
     )
     certificate = (
-        _create_certificate_builder(issuer, build_name(HOST_NAME), key.public_key(), is_ca=False)
+        _create_certificate_builder(issuer, build_name(CERTIFICATE_HOST_NAME), key.public_key(), is_ca=False)
         .add_extension(both_ways, critical=False)
-        .add_extension(x509.SubjectAlternativeName(_build_alternative_names({HOST_NAME, *addresses})), critical=False)
+        .add_extension(
+            x509.SubjectAlternativeName(_build_alternative_names({CERTIFICATE_HOST_NAME, *addresses})), critical=False
+        )
         .add_extension(x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(key_id), critical=False)
         .sign(ca_key, SHA256())
     )

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.core.location import join_address
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.util.ports import describe_taken_port, is_taken
+from quaestor_actors.util.ports import describe_port_conflict, is_taken
 
 METRICS_PATH = "/metrics"
 REQUEST_DEADLINE_S = 5.0
@@ -54,7 +54,7 @@ class MetricsServer:
         """
         where = join_address(self._host, self._port)
         if is_taken(self._host, self._port):
-            raise ConflictError(describe_taken_port("the metrics'", "metrics", self._host, self._port))
+            raise ConflictError(describe_port_conflict("the metrics'", "metrics", self._host, self._port))
         try:
             self._server = await asyncio.start_server(
                 self._handle_connection, self._host, self._port, limit=MAX_REQUEST_BYTES, reuse_address=True

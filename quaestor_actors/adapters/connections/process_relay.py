@@ -38,7 +38,7 @@ FIRST_ACCEPT_TIMEOUT_S = 0.02
 A later one may wait as long as all before it together: the right process may be busy, or another one may hang.
 """
 
-FIRST_POLL_DELAY_S = 0.0005
+FIRST_ACCEPT_POLL_DELAY_S = 0.0005
 """The initial delay between checks of whether a process has accepted the connection.
 
 It doubles each time.
@@ -46,7 +46,7 @@ It doubles each time.
 
 CHUNK_BYTES = 65_536
 
-_LOOPBACK = frozenset({"localhost", "127.0.0.1", "::1"})
+_LOOPBACK_HOSTS = frozenset({"localhost", "127.0.0.1", "::1"})
 
 
 class ProcessRelay:
@@ -68,9 +68,9 @@ class ProcessRelay:
         self._process = process
         self._host_name = host_name
         self._shared_port = port
-        self._listeners: list[ListeningSocket] = []
+        self._shared_port_listeners: list[ListeningSocket] = []
         """The sockets that listened on the shared port at the last check."""
-        self._addresses: list[str] = []
+        self._process_addresses: list[str] = []
         """The addresses at which the target process listens on the shared port."""
         self._tasks: set[asyncio.Task[None]] = set()
         """The tasks that relay the connections, one for each."""
@@ -80,7 +80,7 @@ class ProcessRelay:
         is_dual = socket.has_dualstack_ipv6()
         family = socket.AF_INET6 if is_dual else socket.AF_INET
         own = socket.create_server(("", 0), family=family, dualstack_ipv6=is_dual)
-        if self._host_name in _LOOPBACK:
+        if self._host_name in _LOOPBACK_HOSTS:
             # Other machines would get no answer anyway. Before Linux 5.7, only root may refuse them here.
             with suppress(PermissionError):
                 own.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, b"lo")
@@ -113,15 +113,15 @@ class ProcessRelay:
         """Return why the target process cannot be reached, or None if it listens on the shared port."""
         try:
             found = list_listening_sockets(self._shared_port)
-            if found != self._listeners:
+            if found != self._shared_port_listeners:
                 own = await self._find_open_sockets(each.inode for each in found)
-                self._listeners = found
-                self._addresses = [each.address for each in found if each.inode in own]
+                self._shared_port_listeners = found
+                self._process_addresses = [each.address for each in found if each.inode in own]
         except OSError as error:
             # Another user's process, or a service manager that forbids netlink.
             cause = error.strerror if error.filename is None else f"{error.filename}: {error.strerror}"
             return f"the port is in use, and the cluster cannot see by which process: {cause}"
-        if self._addresses:
+        if self._process_addresses:
             return None
         if found:
             return f"pid {self._process.pid} does not listen, while another process does"
@@ -155,7 +155,7 @@ class ProcessRelay:
         loop = asyncio.get_running_loop()
         began = loop.time()
         # The first one is that of the client's choice.
-        addresses = deque([client.getsockname()[0], *self._addresses])
+        addresses = deque([client.getsockname()[0], *self._process_addresses])
         # Clients on other machines are not allowed here, and count as gone.
         while addresses and find_peer_inode(client) is not None and await self.explain_unreachable() is None:
             family = socket.AF_INET6 if ":" in addresses[0] else socket.AF_INET
@@ -179,7 +179,7 @@ class ProcessRelay:
 
 async def _wait_for_accepted_inode(connection: socket.socket) -> int:
     """Wait until a process has accepted the connection, and return the inode of that process's socket."""
-    delay_s = FIRST_POLL_DELAY_S
+    delay_s = FIRST_ACCEPT_POLL_DELAY_S
     while (inode := find_peer_inode(connection)) is None:
         await asyncio.sleep(delay_s)
         delay_s = grow_delay(delay_s)

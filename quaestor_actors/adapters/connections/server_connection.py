@@ -21,7 +21,7 @@ ServerTarget = tuple[str, Credentials | None]
 The credentials are compared by identity.
 """
 
-MAX_TIMEOUT_S = 10.0
+MAX_CONNECT_TIMEOUT_S = 10.0
 """The maximum seconds to wait for a gRPC connection.
 
 gRPC itself gives up after 20 s, which would look like an answer.
@@ -38,7 +38,7 @@ _CHANNEL_OPTIONS = (
     ("grpc.max_receive_message_length", 65_536),
 )
 
-_SETTLED_STATES = frozenset({grpc.ChannelConnectivity.READY, grpc.ChannelConnectivity.TRANSIENT_FAILURE})
+_CONNECT_RESULT_STATES = frozenset({grpc.ChannelConnectivity.READY, grpc.ChannelConnectivity.TRANSIENT_FAILURE})
 
 _BROKEN_CONNECTION_CODES = frozenset(
     {
@@ -54,13 +54,13 @@ _BROKEN_CONNECTION_CODES = frozenset(
 The server may be healthy nevertheless.
 """
 
-_UNINFORMATIVE_SUFFIX = re.compile(r"(?:: OK|: Invalid certificate verification context| \(\d+\))$")
+_UNHELPFUL_ERROR_SUFFIX_PATTERN = re.compile(r"(?:: OK|: Invalid certificate verification context| \(\d+\))$")
 """The pattern of suffixes in gRPC's error messages that say nothing about the cause.
 
 Some versions add them.
 """
 
-MAX_DETAIL_LENGTH = 200
+MAX_ERROR_DETAIL_LENGTH = 200
 
 T = TypeVar("T")
 
@@ -79,7 +79,7 @@ def connect(server: ServerTarget) -> grpc.aio.Channel:
 
 async def wait_for_connection_state(channel: grpc.aio.Channel) -> grpc.ChannelConnectivity:
     """Connect a gRPC channel, and return the resulting state, `READY` or `TRANSIENT_FAILURE`."""
-    while (state := channel.get_state(try_to_connect=True)) not in _SETTLED_STATES:
+    while (state := channel.get_state(try_to_connect=True)) not in _CONNECT_RESULT_STATES:
         await channel.wait_for_state_change(state)
     return state
 
@@ -107,7 +107,7 @@ def explain_connection_failure(channel: grpc.aio.Channel, error: grpc.aio.AioRpc
     if channel.get_state() is not grpc.ChannelConnectivity.TRANSIENT_FAILURE:
         return None
     # gRPC's text is a chain of causes. The last one helps users.
-    details = _UNINFORMATIVE_SUFFIX.sub("", error.details() or "")
+    details = _UNHELPFUL_ERROR_SUFFIX_PATTERN.sub("", error.details() or "")
     _, is_from_tls, cause = details.rpartition("OPENSSL_internal:")
     return cause if is_from_tls else details.rsplit(": ", maxsplit=1)[-1]
 
@@ -130,7 +130,7 @@ async def is_server_responsive(server: ServerTarget, *, timeout_s: float) -> boo
         # The error is in our own files and says nothing about the server.
         return True
     try:
-        async with AwakeTimeout(min(timeout_s, MAX_TIMEOUT_S)):
+        async with AwakeTimeout(min(timeout_s, MAX_CONNECT_TIMEOUT_S)):
             await wait_for_connection_state(channel)
     except TimeoutError:
         return False
@@ -139,7 +139,7 @@ async def is_server_responsive(server: ServerTarget, *, timeout_s: float) -> boo
     return True
 
 
-def to_printable_line(details: str | None, *, max_length: int = MAX_DETAIL_LENGTH) -> str:
+def to_printable_line(details: str | None, *, max_length: int = MAX_ERROR_DETAIL_LENGTH) -> str:
     """Return untrusted text from a server as one printable line of at most `max_length` characters.
 
     A text that was cut gets `...` after them.
@@ -149,7 +149,7 @@ def to_printable_line(details: str | None, *, max_length: int = MAX_DETAIL_LENGT
     return printable if len(text) <= max_length else f"{printable}..."
 
 
-class ConnectLimit:
+class ConcurrentConnectLimiter:
     """Limits how many services may connect at the same time, and queues the others.
 
     It belongs to one asyncio loop.
@@ -165,7 +165,7 @@ class ConnectLimit:
         self._waiters: deque[tuple[int, asyncio.Future[None]]] = deque()
         self._pacing_lock = asyncio.Lock()
 
-    async def wait_for_tick(self) -> None:
+    async def wait_for_own_loop_iteration(self) -> None:
         """Let one caller through per iteration of the event loop, so that other ready tasks run in between."""
         async with self._pacing_lock:
             await asyncio.sleep(0)

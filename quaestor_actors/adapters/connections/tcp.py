@@ -19,10 +19,10 @@ from contextlib import asynccontextmanager, suppress
 from quaestor_actors.adapters.connections.server_connection import to_printable_line
 from quaestor_actors.util.ports import resolve_addresses
 
-_LOOKUP_WAIT_S = 0.1
+_CACHED_NAME_LOOKUP_WAIT_S = 0.1
 """The seconds to wait for a fresh lookup of a host name before its cached addresses are used."""
 
-LINE_LIMIT = 8_192
+MAX_LINE_BYTES = 8_192
 """The maximum length in bytes of a line that is read from a TCP connection.
 
 The other side may send anything.
@@ -65,7 +65,7 @@ async def _connect(
                 address,
                 port,
                 family=family,
-                limit=LINE_LIMIT,
+                limit=MAX_LINE_BYTES,
                 ssl=tls,
                 server_hostname=None if tls is None else host_name,
             )
@@ -91,7 +91,9 @@ async def resolve_host_name(host_name: str) -> list[tuple[int, str]]:
     lookup = name.look_up(host_name)
     known = name.addresses
     with suppress(TimeoutError):
-        async with asyncio.timeout(name.lookup_started_at + _LOOKUP_WAIT_S - time.monotonic() if known else None):
+        async with asyncio.timeout(
+            name.lookup_started_at + _CACHED_NAME_LOOKUP_WAIT_S - time.monotonic() if known else None
+        ):
             await asyncio.wrap_future(lookup)
     return name.addresses or known
 

@@ -26,8 +26,8 @@ from quaestor_actors.errors import ConfigError, ConfigFault, OperationError
 from quaestor_actors.util import system_calls
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.secret_file import (
-    PRIVATE_KEY_RULES,
-    UNCHECKED_RULES,
+    PRIVATE_KEY_FILE_RULES,
+    UNCHECKED_FILE_RULES,
     RefusedFileError,
     SecretFileRules,
     load_secret,
@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 # `util.pem` is imported where files are read: it takes 3 MB, which clusters without TLS do not need. gRPC takes 8 MB,
 # which servers of another protocol do not need.
 
-FILE_CHECK_INTERVAL_S = 1.0
+TLS_FILE_CHECK_INTERVAL_S = 1.0
 """The minimum seconds between two checks for changed certificate files.
 
 A server checks only when a client connects.
@@ -60,8 +60,8 @@ _CREDENTIALS_CACHE_SIZE = 32
 Making one means parsing the trusted roots.
 """
 
-_OWN_DESCRIPTORS = ("/dev/fd/", "/proc/self/fd/", "/dev/stdin")
-_SERVER_KEYS = ("certificate", "privateKeyFile", "caCertificateFile")
+_FILE_DESCRIPTOR_PATH_PREFIXES = ("/dev/fd/", "/proc/self/fd/", "/dev/stdin")
+_SERVER_TLS_CONFIG_KEYS = ("certificate", "privateKeyFile", "caCertificateFile")
 
 _log = logging.getLogger(__name__)
 
@@ -75,13 +75,13 @@ class _TlsFiles:
 
     certificate: str | None = None
     key: str | None = None
-    roots: str | None = None
+    ca_file: str | None = None
     """The file with the trusted root certificates, or None for the roots that gRPC itself trusts."""
 
     def read_signature(self) -> tuple[FileSignature, ...]:
         """Return a fingerprint of the TLS files that differs after each change to them."""
         return tuple(
-            read_file_signature(Path(path)) for path in (self.certificate, self.key, self.roots) if path is not None
+            read_file_signature(Path(path)) for path in (self.certificate, self.key, self.ca_file) if path is not None
         )
 
 
@@ -89,7 +89,7 @@ class _UnusableTlsFileError(Exception):
     """A certificate, key or CA file cannot be used."""
 
     def __init__(self, file: str, message: str, *, setting_index: int) -> None:
-        """Store the file, the reason, and the file's index in `_SERVER_KEYS`."""
+        """Store the file, the reason, and the file's index in `_SERVER_TLS_CONFIG_KEYS`."""
         super().__init__(f"{file} {message}")
         self.file = file
         self.message = message
@@ -217,16 +217,18 @@ class ServerCertificate:
             ConfigError: A file is unusable.
         """
         self._certificate = certificate
-        self._files = _TlsFiles(certificate=certificate, key=key, roots=roots)
+        self._files = _TlsFiles(certificate=certificate, key=key, ca_file=roots)
         self._clock = clock
         self._lock = threading.Lock()
         self._checked_at = clock()
         # Taken before the files are read, so that the next check finds a change in between.
-        self._signature = self._files.read_signature()
+        self._file_signature = self._files.read_signature()
         try:
-            self._current = self._load_configuration()
+            self._current_configuration = self._load_configuration()
         except _UnusableTlsFileError as error:
-            raise _build_config_error(error.file, _SERVER_KEYS[error.setting_index], error.message) from error
+            raise _build_config_error(
+                error.file, _SERVER_TLS_CONFIG_KEYS[error.setting_index], error.message
+            ) from error
 
     def __str__(self) -> str:
         """Return a description of the certificate and key files for users."""
@@ -239,11 +241,11 @@ class ServerCertificate:
         """
         import grpc  # noqa: PLC0415
 
-        port = _PortCertificate(self)
+        port = _PortCertificateFetcher(self)
         return grpc.dynamic_ssl_server_credentials(
             port.configuration_in_use,
             port,  # type: ignore[arg-type] # gRPC accepts None for "unchanged"; its types do not
-            self._files.roots is not None,
+            self._files.ca_file is not None,
         )
 
     def get_latest_configuration(self) -> grpc.ServerCertificateConfiguration:
@@ -253,23 +255,23 @@ class ServerCertificate:
         """
         with self._lock:
             now = self._clock()
-            if now - self._checked_at >= FILE_CHECK_INTERVAL_S:
+            if now - self._checked_at >= TLS_FILE_CHECK_INTERVAL_S:
                 self._checked_at = now
                 self._reload_if_changed()
-            return self._current
+            return self._current_configuration
 
     def _reload_if_changed(self) -> None:
         signature = self._files.read_signature()
-        if signature == self._signature:
+        if signature == self._file_signature:
             return
-        self._signature = signature
+        self._file_signature = signature
         try:
-            self._current = self._load_configuration()
+            self._current_configuration = self._load_configuration()
         except _UnusableTlsFileError as error:
             _log.error("the previous certificate stays in use: %s", error)
             if isinstance(error.__cause__, UnresponsiveError):
                 # The same files may be usable at the next check.
-                self._signature = ()
+                self._file_signature = ()
         else:
             _log.info("new connections get the new certificate in %s", self._certificate)
 
@@ -277,11 +279,11 @@ class ServerCertificate:
         import grpc  # noqa: PLC0415
 
         pair = _read_key_and_chain(self._certificate, self._files.key)
-        roots = None if self._files.roots is None else _read_roots(self._files.roots)
+        roots = None if self._files.ca_file is None else _read_root_certificates(self._files.ca_file)
         return grpc.ssl_server_certificate_configuration([pair], root_certificates=roots)
 
 
-class _PortCertificate:
+class _PortCertificateFetcher:
     """The callback through which gRPC fetches a renewed certificate for one port.
 
     gRPC calls it on its own threads, one at a time, for each new connection.
@@ -317,8 +319,8 @@ def _build_channel_credentials(files: _TlsFiles, _signature: tuple[FileSignature
     try:
         if files.certificate is not None:
             key, chain = _read_key_and_chain(files.certificate, files.key)
-        if files.roots is not None:
-            roots = _read_roots(files.roots)
+        if files.ca_file is not None:
+            roots = _read_root_certificates(files.ca_file)
     except _UnusableTlsFileError as error:
         raise OperationError(str(error)) from error
     return grpc.ssl_channel_credentials(root_certificates=roots, private_key=key, certificate_chain=chain)
@@ -338,7 +340,7 @@ def _build_server_context(files: _TlsFiles, _signature: tuple[FileSignature, ...
 @lru_cache(maxsize=_CREDENTIALS_CACHE_SIZE)
 def _build_client_context(files: _TlsFiles, _signature: tuple[FileSignature, ...]) -> ssl.SSLContext:
     try:
-        roots = None if files.roots is None else _read_roots(files.roots).decode("ascii")
+        roots = None if files.ca_file is None else _read_root_certificates(files.ca_file).decode("ascii")
         context = ssl.create_default_context(cadata=roots)
         # From Python 3.13 on, this flag refuses certificates of private CAs that gRPC, curl and browsers
         # accept.
@@ -367,7 +369,7 @@ def _add_certificate_to_context(identity: bytes, context: ssl.SSLContext) -> Non
 def _collect_client_files(ca: str | None, certificate: str | None, key: str | None) -> _TlsFiles:
     if certificate is None and key is not None:
         raise OperationError(f"{key} is given without a client certificate")
-    return _TlsFiles(certificate=certificate, key=key, roots=ca or find_system_roots())
+    return _TlsFiles(certificate=certificate, key=key, ca_file=ca or find_system_roots())
 
 
 def _read_key_and_chain(file: str, key_file: str | None) -> tuple[bytes, bytes]:
@@ -376,12 +378,12 @@ def _read_key_and_chain(file: str, key_file: str | None) -> tuple[bytes, bytes]:
     Raises:
         _UnusableTlsFileError: One of them is unusable, or they do not belong together.
     """
-    from quaestor_actors.util.pem import UnusablePemError, parse_certified_key  # noqa: PLC0415
+    from quaestor_actors.util.pem import UnusablePemError, parse_certificate_with_key  # noqa: PLC0415
 
-    chain = _read_tls_file(file, PRIVATE_KEY_RULES if key_file is None else UNCHECKED_RULES, setting_index=0)
-    key = chain if key_file is None else _read_tls_file(key_file, PRIVATE_KEY_RULES, setting_index=1)
+    chain = _read_tls_file(file, PRIVATE_KEY_FILE_RULES if key_file is None else UNCHECKED_FILE_RULES, setting_index=0)
+    key = chain if key_file is None else _read_tls_file(key_file, PRIVATE_KEY_FILE_RULES, setting_index=1)
     try:
-        identity = parse_certified_key(chain, key)
+        identity = parse_certificate_with_key(chain, key)
     except UnusablePemError as error:
         raise _translate_pem_error(error.problem, file, key_file or file) from error
     _warn_if_out_of_validity(file, identity.certificate)
@@ -421,11 +423,11 @@ def _warn_if_out_of_validity(file: str, leaf: x509.Certificate) -> None:
         _log.warning("%s is not valid before %s", file, leaf.not_valid_before_utc.isoformat())
 
 
-def _read_roots(file: str) -> bytes:
+def _read_root_certificates(file: str) -> bytes:
     from quaestor_actors.util.pem import parse_ca_bundle  # noqa: PLC0415
 
     try:
-        return parse_ca_bundle(_read_tls_file(file, UNCHECKED_RULES, setting_index=2)).pem
+        return parse_ca_bundle(_read_tls_file(file, UNCHECKED_FILE_RULES, setting_index=2)).pem
     except ValueError as error:
         raise _UnusableTlsFileError(
             file, "is unusable: it holds no certificates in PEM form", setting_index=2
@@ -448,7 +450,7 @@ def find_system_roots() -> str | None:
 def _read_tls_file(path: str, rules: SecretFileRules, *, setting_index: int) -> bytes:
     try:
         # A shell hands a command the output of another one in this way: `--client-key <(...)`.
-        return Path(path).read_bytes() if path.startswith(_OWN_DESCRIPTORS) else load_secret(path, rules)
+        return Path(path).read_bytes() if path.startswith(_FILE_DESCRIPTOR_PATH_PREFIXES) else load_secret(path, rules)
     except RefusedFileError as error:
         raise _UnusableTlsFileError(path, f"is unusable: {error}", setting_index=setting_index) from error
     except UnresponsiveError as error:

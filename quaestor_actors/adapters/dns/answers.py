@@ -32,14 +32,14 @@ from quaestor_actors.core.balancing.live_view import LiveView
 from quaestor_actors.core.dns.choice import WeightedLocation, choose_locations
 from quaestor_actors.core.dns.names import (
     NoRecordsReason,
-    ServiceName,
-    format_address_name,
-    format_server_name,
+    ResolvedServiceName,
+    format_dns_name_for_ip,
+    format_srv_target,
     resolve_name,
 )
 from quaestor_actors.core.location import Location, Registration
 
-TTL_S = 0
+DNS_RECORD_TTL_S = 0
 """The time to live of all DNS records, which is zero so that no resolver caches an answer.
 
 So the next client gets the location that is the best one then, and none that has died.
@@ -53,7 +53,7 @@ It fits into one packet on all usual networks: dnsflagday.net/2020.
 
 MAX_TCP_BYTES = 65_535
 
-FIRST_VIEW_TIMEOUT_S = 2.0
+INITIAL_CHECKS_TIMEOUT_S = 2.0
 """The maximum seconds that a DNS query waits for a new balancer to finish checking all locations.
 
 Resolvers ask again after 5 s.
@@ -87,11 +87,11 @@ class DnsLocationSource(Protocol):
         ...
 
 
-class _ResolvedChoice(NamedTuple):
+class _ResolvedLocation(NamedTuple):
     """A chosen location with the IP address to which a client connects."""
 
     address: _Address
-    choice: WeightedLocation
+    weighted_location: WeightedLocation
 
 
 class DnsResponder:
@@ -114,16 +114,18 @@ class DnsResponder:
         self._discovery = discovery
         self._non_grpc_servers = non_grpc_servers
         self._domain = dns.name.from_text(domain)
-        self._addresses = AddressResolver()
-        self._has_view = asyncio.Event()
-        server = f"{format_address_name(host)}.{domain}."
+        self._address_resolver = AddressResolver()
+        self._initial_checks_done_event = asyncio.Event()
+        server = f"{format_dns_name_for_ip(host)}.{domain}."
         # Serial, refresh, retry, expire, and the time for which resolvers remember that there is no such name.
-        self._soa_record = _build_record(self._domain, "SOA", f"{server} hostmaster.{domain}. 1 3600 600 86400 {TTL_S}")
+        self._soa_record = _build_record(
+            self._domain, "SOA", f"{server} hostmaster.{domain}. 1 3600 600 86400 {DNS_RECORD_TTL_S}"
+        )
         self._ns_record = _build_record(self._domain, "NS", server)
 
-    def open(self) -> None:
+    def start_serving(self) -> None:
         """Answer the waiting DNS queries and all new ones, now that all locations have been checked once."""
-        self._has_view.set()
+        self._initial_checks_done_event.set()
 
     def has_address(self, location: Location) -> bool:
         """Return whether a location's IP address is known, and start a lookup if it is not."""
@@ -165,7 +167,7 @@ class DnsResponder:
         response.flags |= dns.flags.AA
         labels = question.name.relativize(self._domain).labels
         if labels:
-            await self._wait_for_view()
+            await self._wait_for_initial_checks()
             if not self._discovery.has_registrations:
                 _set_server_failure(response, dns.edns.EDECode.NOT_READY, "the balancer has just started")
                 return
@@ -175,77 +177,77 @@ class DnsResponder:
                     response.set_rcode(dns.rcode.NXDOMAIN)
                 case NoRecordsReason.DATA:
                     pass
-                case ServiceName() as found:
+                case ResolvedServiceName() as found:
                     await self._add_service_records(response, question, found)
                 case address:
                     response.answer += _build_address_records(question.name, [address])
         else:
             response.answer += [self._soa_record, self._ns_record]
-        response.answer = [each for each in response.answer if _asks_for(question, each.rdtype)]
+        response.answer = [each for each in response.answer if _asks_for_record_type(question, each.rdtype)]
         if not response.answer and response.rcode() != dns.rcode.SERVFAIL:
             response.authority.append(self._soa_record)
 
-    async def _wait_for_view(self) -> None:
+    async def _wait_for_initial_checks(self) -> None:
         with suppress(TimeoutError):
-            async with asyncio.timeout(FIRST_VIEW_TIMEOUT_S):
-                await self._has_view.wait()
+            async with asyncio.timeout(INITIAL_CHECKS_TIMEOUT_S):
+                await self._initial_checks_done_event.wait()
 
     async def _add_service_records(
-        self, response: dns.message.Message, question: dns.rrset.RRset, found: ServiceName
+        self, response: dns.message.Message, question: dns.rrset.RRset, found: ResolvedServiceName
     ) -> None:
         choices = choose_locations(
             self._discovery.view, found.service, non_grpc_servers=self._non_grpc_servers, shuffle=random.shuffle
         )
-        places, failure = await self._resolve_choices(choices)
+        places, failure = await self._resolve_locations(choices)
         if choices and not places:
             _set_server_failure(response, dns.edns.EDECode.OTHER, failure)
-        has_ports = _asks_for(question, dns.rdatatype.SRV)
+        has_ports = _asks_for_record_type(question, dns.rdatatype.SRV)
         if not has_ports:
-            kind = question.rdtype if found.has_addresses else None
+            kind = question.rdtype if found.has_address_records else None
             places = [place for place in places if _select_record_type(place.address) == kind]
         if not places:
             # Most clients ask for A and for AAAA. Only the question with an answer may count as a request.
             return
         scope, service_name = found.service
         best = self._discovery.discover_top(scope=scope, service_name=service_name, max_count=1)
-        places.sort(key=lambda place: place.choice.location not in best)
+        places.sort(key=lambda place: place.weighted_location.location not in best)
         if has_ports:
             self._add_srv_records(response, question.name, places)
-        if found.has_addresses:
+        if found.has_address_records:
             response.answer += _build_address_records(question.name, dict.fromkeys(place.address for place in places))
 
     def _add_srv_records(
-        self, response: dns.message.Message, name: dns.name.Name, places: Iterable[_ResolvedChoice]
+        self, response: dns.message.Message, name: dns.name.Name, places: Iterable[_ResolvedLocation]
     ) -> None:
         for address, choice in places:
             port = choice.location.port
-            server = dns.name.from_text(format_server_name(address, port), self._domain)
+            server = dns.name.from_text(format_srv_target(address, port), self._domain)
             # One priority for all: clients leave a location with a higher number alone while the first one answers.
             response.answer.append(_build_record(name, "SRV", f"0 {choice.weight} {port} {server}"))
             response.additional += _build_address_records(server, [address])
 
-    async def _resolve_choices(self, choices: Sequence[WeightedLocation]) -> tuple[list[_ResolvedChoice], str]:
+    async def _resolve_locations(self, choices: Sequence[WeightedLocation]) -> tuple[list[_ResolvedLocation], str]:
         """Return the locations whose IP address is known, and an error message if none is.
 
         Only the first queries about a service wait for the name service, and a single bad name delays no other.
         """
-        places = self._resolve_choices_from_cache(choices)
+        places = self._resolve_locations_from_cache(choices)
         if places or not choices:
             return places, ""
         failure = await self._wait_for_addresses([choice.location for choice in choices])
-        return self._resolve_choices_from_cache(choices), failure
+        return self._resolve_locations_from_cache(choices), failure
 
-    def _resolve_choices_from_cache(self, choices: Iterable[WeightedLocation]) -> list[_ResolvedChoice]:
+    def _resolve_locations_from_cache(self, choices: Iterable[WeightedLocation]) -> list[_ResolvedLocation]:
         found = ((self._get_cached_address(choice.location), choice) for choice in choices)
-        return [_ResolvedChoice(address, choice) for address, choice in found if address is not None]
+        return [_ResolvedLocation(address, choice) for address, choice in found if address is not None]
 
     def _get_cached_address(self, location: Location) -> _Address | None:
-        address = self._addresses.resolve_cached(location.host_name, location.port)
+        address = self._address_resolver.resolve_cached(location.host_name, location.port)
         return None if address is None else _parse_address(address)
 
     async def _wait_for_addresses(self, locations: Sequence[Location]) -> str:
         """Wait a limited time for the IP addresses of locations, and return the reason if a lookup fails."""
-        lookups = (self._addresses.resolve(location.host_name, location.port) for location in locations)
+        lookups = (self._address_resolver.resolve(location.host_name, location.port) for location in locations)
         try:
             async with asyncio.timeout(LOOKUP_TIMEOUT_S):
                 found = await asyncio.gather(*lookups, return_exceptions=True)
@@ -293,7 +295,7 @@ def _build_record(name: dns.name.Name, kind: str, text: str) -> dns.rrset.RRset:
 
     Clients that never ask again by TCP, such as HAProxy, use the records that fit.
     """
-    return dns.rrset.from_rdata(name, TTL_S, _parse_record_data(kind, text))
+    return dns.rrset.from_rdata(name, DNS_RECORD_TTL_S, _parse_record_data(kind, text))
 
 
 @lru_cache(maxsize=4096)
@@ -306,7 +308,7 @@ def _parse_record_data(kind: str, text: str) -> dns.rdata.Rdata:
     return dns.rdata.from_text("IN", kind, text).to_generic()
 
 
-def _asks_for(question: dns.rrset.RRset, kind: dns.rdatatype.RdataType) -> bool:
+def _asks_for_record_type(question: dns.rrset.RRset, kind: dns.rdatatype.RdataType) -> bool:
     return question.rdtype in {kind, dns.rdatatype.ANY}
 
 

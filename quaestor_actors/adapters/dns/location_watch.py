@@ -19,7 +19,7 @@ from quaestor_actors.adapters.health.grpc_health import (
     HealthTarget,
     HealthTiming,
     HealthWatch,
-    is_other_protocol,
+    is_non_http2_error,
 )
 from quaestor_actors.adapters.health.plain_probes import check_tcp_connect
 from quaestor_actors.core.location import Registration
@@ -55,7 +55,7 @@ class LocationWatch:
     ) -> None:
         """Create a health watch without locations, from the same arguments as `HealthWatch`."""
         self._loop = loop
-        self._timing = timing
+        self._health_timing = timing
         self._on_report = on_report
         self._grpc_watch: HealthWatch[Registration] = HealthWatch(
             loop=loop, timing=timing, on_report=self._on_grpc_report
@@ -76,18 +76,18 @@ class LocationWatch:
 
     def remove(self, key: Registration) -> None:
         """Stop watching a location, if it is being watched."""
-        self._forget(key)
+        self._stop_tcp_checks(key)
         self._grpc_watch.remove(key)
 
     async def close(self) -> None:
         """Stop watching all locations."""
         for key in list(self._unconfirmed_locations):
-            self._forget(key)
+            self._stop_tcp_checks(key)
         await self._grpc_watch.close()
 
     def _on_grpc_report(self, report: HealthReport[Registration]) -> None:
         if _speaks_grpc(report):
-            self._forget(report.key)
+            self._stop_tcp_checks(report.key)
         server = self._unconfirmed_locations.get(report.key)
         if server is None:
             self._on_report(report)
@@ -100,7 +100,7 @@ class LocationWatch:
         if server.tcp_check_task is None:
             server.tcp_check_task = self._loop.spawn(self._check_by_tcp(report.key, server))
 
-    def _forget(self, key: Registration) -> None:
+    def _stop_tcp_checks(self, key: Registration) -> None:
         self.non_grpc_servers.discard(key)
         server = self._unconfirmed_locations.pop(key, None)
         if server is not None and server.tcp_check_task is not None:
@@ -125,7 +125,7 @@ class LocationWatch:
             if accepts and report is not None and report.health is not Health.TIMEOUT:
                 self._grpc_watch.remove(key)
                 server.report = None
-                if is_other_protocol(report.detail):
+                if is_non_http2_error(report.detail):
                     delay_s = max_delay_s
                 grpc_at, delay_s = self._loop.time() + delay_s, grow_delay(delay_s, max_s=max_delay_s)
             elif grpc_at < math.inf and (not accepts or self._loop.time() >= grpc_at):
@@ -137,7 +137,7 @@ class LocationWatch:
                     await server.report_arrived.wait()
 
     async def _accepts_tcp_connections(self, key: Registration) -> bool:
-        location, timeout_s = key.location, self._timing.response_timeout_s
+        location, timeout_s = key.location, self._health_timing.response_timeout_s
         verdict = await check_tcp_connect(location.host_name, location.port, timeout_s=timeout_s)
         return verdict.health is Health.SERVING
 

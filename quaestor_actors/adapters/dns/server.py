@@ -17,13 +17,13 @@ from quaestor_actors.core.spec import DnsSpec
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.util.ports import holder_of, resolve_addresses
 
-MAX_PENDING_UDP_QUESTIONS = 1000
+MAX_PENDING_UDP_QUERIES = 1000
 """The maximum number of DNS queries over UDP that may wait for their answer.
 
 They may wait for a dead name service, for example. Further queries are dropped.
 """
 
-MAX_CONNECTIONS = 100
+MAX_TCP_CONNECTIONS = 100
 """The maximum number of open TCP connections to the DNS server.
 
 Further connections are closed at once.
@@ -39,7 +39,7 @@ _IN_PKTINFO = struct.Struct("i4s4s")
 _IN6_PKTINFO = struct.Struct("16sI")
 _ANCILLARY_BYTES = socket.CMSG_SPACE(_IN6_PKTINFO.size)
 
-_Ancillary = tuple[int, int, bytes]
+_AncillaryData = tuple[int, int, bytes]
 
 
 class DnsServer:
@@ -93,10 +93,10 @@ class DnsServer:
                 self._listeners.append(_DnsUdpListener(udp, responder, self._loop))
             sockets.pop_all()
 
-    def open(self) -> None:
+    def start_serving(self) -> None:
         """Start answering DNS queries without delay, now that the balancer has checked all locations once."""
         if self._responder is not None:
-            self._responder.open()
+            self._responder.start_serving()
 
     def has_address(self, registration: Registration) -> bool:
         """Return whether a location's IP address is known, so that DNS answers can include it."""
@@ -122,7 +122,7 @@ class _DnsUdpListener:
         self._socket = udp
         self._responder = responder
         self._loop = loop
-        self._pending_questions = 0
+        self._pending_query_count = 0
         udp.settimeout(0)
         if udp.family == socket.AF_INET:
             udp.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
@@ -141,22 +141,22 @@ class _DnsUdpListener:
         except OSError:
             # Such as a datagram with a wrong checksum.
             return
-        if self._pending_questions < MAX_PENDING_UDP_QUESTIONS:
-            self._pending_questions += 1
+        if self._pending_query_count < MAX_PENDING_UDP_QUERIES:
+            self._pending_query_count += 1
             self._loop.spawn(self._answer(question, client, [_to_source_address(*each) for each in destination]))
 
-    async def _answer(self, question: bytes, client: tuple[str, int], source: list[_Ancillary]) -> None:
+    async def _answer(self, question: bytes, client: tuple[str, int], source: list[_AncillaryData]) -> None:
         try:
             answer = await self._responder.answer(question, is_udp=True)
         finally:
-            self._pending_questions -= 1
+            self._pending_query_count -= 1
         if answer is not None:
             # The server may have been closed meanwhile, or its buffer be full. The client asks again.
             with suppress(OSError):
                 self._socket.sendmsg([answer], source, 0, client)
 
 
-def _to_source_address(level: int, kind: int, destination: bytes) -> _Ancillary:
+def _to_source_address(level: int, kind: int, destination: bytes) -> _AncillaryData:
     """Return the ancillary data that sends a UDP answer from the address at which the query arrived.
 
     See ip(7) and ipv6(7).
@@ -183,7 +183,7 @@ class _DnsTcpHandler:
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Answer the DNS queries of one TCP connection."""
         self._open_connections += 1
-        is_accepted = self._open_connections <= MAX_CONNECTIONS
+        is_accepted = self._open_connections <= MAX_TCP_CONNECTIONS
         try:
             while is_accepted:
                 async with asyncio.timeout(IDLE_TIMEOUT_S):

@@ -18,7 +18,7 @@ from quaestor_actors.core.hosts.agreement_text import parse_agreement
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.group import GroupState
 from quaestor_actors.core.peers.keys import ValueName
-from quaestor_actors.core.revision_offset import read_offset
+from quaestor_actors.core.revision_offset import parse_revision_offset
 from quaestor_actors.core.spec import Slot
 from quaestor_actors.core.store import (
     HasRevision,
@@ -48,17 +48,17 @@ class EtcdSnapshot:
     """An upper bound of all fencing tokens and revisions that etcd has issued."""
     groups: Mapping[str, GroupState]
     values: Mapping[ValueName, str]
-    jobs: Mapping[str, str]
+    job_records: Mapping[str, str]
     """The stored records of floating jobs, by agent name."""
     steps: Mapping[str, str]
     """The stored records of one-off steps, by agent name."""
-    running_steps: frozenset[str]
+    running_one_off_steps: frozenset[str]
     """The one-off steps that a host runs now."""
-    claims: frozenset[Slot]
+    claimed_floating_members: frozenset[Slot]
     """The floating members that a host has claimed."""
     hosts: frozenset[str]
     """The hosts that the cluster's agreement lists, or an empty set if there is no agreement."""
-    sources: Mapping[str, str]
+    backup_source_ids: Mapping[str, str]
     """The random identifiers that tell which etcd data a backup was taken from, by etcd key.
 
     `keys.build_backup_source_key` builds the keys.
@@ -84,7 +84,7 @@ async def call_with_retries(call: Callable[[], Awaitable[T]]) -> T:
         await asyncio.sleep(RETRY_DELAY_S)
 
 
-async def ensure_backup_source(etcd: EtcdStore, key: str) -> str:
+async def ensure_backup_source_id(etcd: EtcdStore, key: str) -> str:
     """Store a random identifier of this etcd's data for backups, unless the key already has one.
 
     Return why etcd refuses the write, or an empty text.
@@ -113,7 +113,7 @@ async def read_snapshot(etcd: EtcdStore, cluster: str) -> EtcdSnapshot:
 
 
 async def _read_snapshot_once(etcd: EtcdStore, cluster: str) -> EtcdSnapshot:
-    revision = (await etcd.get(keys.OFFSET_KEY)).revision
+    revision = (await etcd.get(keys.REVISION_OFFSET_KEY)).revision
 
     async def read(prefix: str) -> AsyncIterator[KeyValue]:
         async with aclosing(etcd.iter_pages(prefix, page_bytes=PAGE_BYTES, revision=revision)) as pages:
@@ -124,8 +124,11 @@ async def _read_snapshot_once(etcd: EtcdStore, cluster: str) -> EtcdSnapshot:
     entries = {each.key: each async for each in read(keys.PREFIX)}
     if cluster:
         entries |= {each.key: each async for each in read(cluster_keys.build_cluster_prefix(cluster))}
-    offsets = (read_offset(entries.get(key)) for key in (keys.OFFSET_KEY, cluster_keys.build_offset_key(cluster)))
-    slots = {key: slot for key in entries if (slot := cluster_keys.parse_slot(key))}
+    offsets = (
+        parse_revision_offset(entries.get(key))
+        for key in (keys.REVISION_OFFSET_KEY, cluster_keys.build_token_offset_key(cluster))
+    )
+    slots = {key: slot for key in entries if (slot := cluster_keys.parse_member_from_key(key))}
     agreement = entries.get(cluster_keys.build_agreement_key(cluster))
     return EtcdSnapshot(
         highest_revision=revision + max(offsets),
@@ -133,18 +136,22 @@ async def _read_snapshot_once(etcd: EtcdStore, cluster: str) -> EtcdSnapshot:
         values={
             name: each.value async for each in read(keys.VALUES_PREFIX) if (name := keys.parse_value_key(each.key))
         },
-        jobs={
+        job_records={
             s.agent: entries[key].value
             for key, s in slots.items()
             if key == cluster_keys.build_job_record_key(cluster, s)
         },
         steps={
-            s.agent: entries[key].value for key, s in slots.items() if key == cluster_keys.build_step_key(cluster, s)
+            s.agent: entries[key].value
+            for key, s in slots.items()
+            if key == cluster_keys.build_one_off_step_key(cluster, s)
         },
-        running_steps=frozenset(s.agent for s in slots.values() if _is_step_running(entries, cluster, s)),
-        claims=frozenset(s for key, s in slots.items() if key == cluster_keys.build_claim_key(cluster, s)),
+        running_one_off_steps=frozenset(s.agent for s in slots.values() if _is_step_running(entries, cluster, s)),
+        claimed_floating_members=frozenset(
+            s for key, s in slots.items() if key == cluster_keys.build_claim_key(cluster, s)
+        ),
         hosts=frozenset() if agreement is None else parse_agreement(agreement.value).hosts,
-        sources={each.key: each.value async for each in read(keys.SOURCES_PREFIX)},
+        backup_source_ids={each.key: each.value async for each in read(keys.BACKUP_SOURCES_PREFIX)},
     )
 
 
@@ -154,6 +161,6 @@ def _is_step_running(entries: Mapping[str, KeyValue], cluster: str, step: Slot) 
     The step's record is then still as it was written together with the claim.
     """
     claim, record = (
-        entries.get(key(cluster, step)) for key in (cluster_keys.build_claim_key, cluster_keys.build_step_key)
+        entries.get(key(cluster, step)) for key in (cluster_keys.build_claim_key, cluster_keys.build_one_off_step_key)
     )
     return claim is not None and record is not None and record.mod_revision == claim.create_revision

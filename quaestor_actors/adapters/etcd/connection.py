@@ -15,15 +15,15 @@ import grpc
 from quaestor_actors.adapters.connections.server_connection import to_printable_line
 from quaestor_actors.adapters.etcd.stubs import etcdrpc
 from quaestor_actors.core.environment import STORE_PASSWORD_VARIABLE, STORE_USER_VARIABLE
-from quaestor_actors.core.etcd.password_file import MAX_BYTES, parse_password
+from quaestor_actors.core.etcd.password_file import MAX_PASSWORD_FILE_BYTES, parse_password
 from quaestor_actors.core.etcd.space import (
     ALARM_REMEDY,
-    BUILT_IN_REMEDY,
+    BUILT_IN_ETCD_REMEDY,
     DATABASE_FULL_MESSAGE,
-    DELETE_REMEDY,
     MANAGED_ETCD_REMEDY,
+    REFUSED_DELETE_REMEDY,
 )
-from quaestor_actors.core.location import UNIX_SCHEME
+from quaestor_actors.core.location import UNIX_SOCKET_PREFIX
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import (
     LeaseNotFoundError,
@@ -33,7 +33,7 @@ from quaestor_actors.core.store import (
     StoreUnavailableError,
 )
 from quaestor_actors.errors import OperationError
-from quaestor_actors.util.secret_file import PASSWORD_IN_USE_RULES, describe_failure, load_secret
+from quaestor_actors.util.secret_file import PASSWORD_FILE_LOGIN_RULES, describe_read_error, load_secret
 
 KEEPALIVE_S = 6.0
 """The seconds between keepalive pings on an idle etcd connection.
@@ -90,7 +90,7 @@ class EtcdConnection:
             log: For messages about the login.
         """
         self.address = address
-        self.is_local = address.startswith(UNIX_SCHEME)
+        self.is_local = address.startswith(UNIX_SOCKET_PREFIX)
         """Whether the etcd server is on this machine, at a Unix socket.
 
         If such a server is late, another connection is of no use.
@@ -102,16 +102,16 @@ class EtcdConnection:
         self.maintenance = etcdrpc.MaintenanceStub(channel)
         self.version: str | None = None
         """The etcd server's version, empty if it does not report one, or None if it was not asked yet."""
-        self.confirms_before_sync: bool | None = None
+        self.confirms_writes_before_fsync: bool | None = None
         """Whether the server confirms a write before it is on disk, or None if that is not known yet."""
         self._auth = etcdrpc.AuthStub(channel)
         self._channel = channel
         self._login = login
         self._timeout_s = timeout_s
         self._log = log
-        self._token: str | None = None
+        self._auth_token: str | None = None
         self._authentication_lock = asyncio.Lock()
-        self._calls: set[Any] = set()
+        self._open_calls: set[Any] = set()
         self._close_reason: str | None = None
         self._closed_future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
@@ -139,7 +139,7 @@ class EtcdConnection:
         self._close_reason = reason
         self._closed_future.set_result(None)
         # gRPC itself searches the stacks of all tasks for them, and misses some.
-        for call in tuple(self._calls):
+        for call in tuple(self._open_calls):
             call.cancel()
         await self._channel.close()
 
@@ -164,9 +164,9 @@ class EtcdConnection:
         if self._login is None:
             return _NO_TOKEN
         async with self._authentication_lock:
-            if self._token == refused:
-                self._token = await self._authenticate(self._login)
-            return self._token or _NO_TOKEN
+            if self._auth_token == refused:
+                self._auth_token = await self._authenticate(self._login)
+            return self._auth_token or _NO_TOKEN
 
     async def _authenticate(self, login: EtcdLogin) -> str:
         request = etcdrpc.AuthenticateRequest(name=login.user, password=login.read_password())
@@ -184,11 +184,11 @@ class EtcdConnection:
     async def _call_unary(self, rpc: Any, request: Any, timeout_s: float, metadata: Metadata) -> Any:
         self._check_open()
         call = rpc(request, timeout=timeout_s, metadata=metadata)
-        self._calls.add(call)
+        self._open_calls.add(call)
         try:
             return await self._await_unless_closed(call)
         finally:
-            self._calls.discard(call)
+            self._open_calls.discard(call)
 
     async def _read_first_from_stream(self, rpc: Any, request: Any, timeout_s: float, metadata: Metadata) -> Any:
         async with self._open_stream(rpc, request, metadata, timeout_s=timeout_s) as read:
@@ -200,14 +200,14 @@ class EtcdConnection:
     ) -> AsyncIterator[StreamReadFunction]:
         self._check_open()
         call = rpc(timeout=timeout_s, metadata=metadata)
-        self._calls.add(call)
+        self._open_calls.add(call)
         try:
             # If the stream has ended already, reading it raises the reason.
             with suppress(asyncio.InvalidStateError):
                 await self._await_unless_closed(call.write(request))
             yield partial(self._read_message, call)
         finally:
-            self._calls.discard(call)
+            self._open_calls.discard(call)
             call.cancel()
 
     async def _read_message(self, call: Any) -> Any:
@@ -309,9 +309,9 @@ class EtcdLogin:
 
     def _read_password_file(self, file: str) -> str:
         try:
-            password = parse_password(load_secret(file, PASSWORD_IN_USE_RULES, max_bytes=MAX_BYTES))
+            password = parse_password(load_secret(file, PASSWORD_FILE_LOGIN_RULES, max_bytes=MAX_PASSWORD_FILE_BYTES))
         except OSError as error:
-            raise StoreDeniedError(f"etcd's password: {describe_failure(file, error)}") from error
+            raise StoreDeniedError(f"etcd's password: {describe_read_error(file, error)}") from error
         except UnicodeDecodeError:
             # Without the cause, whose text would show what the file contains.
             raise StoreDeniedError(f"the password file {file} is not UTF-8 text; save it as UTF-8") from None
@@ -402,11 +402,11 @@ def to_store_error(error: grpc.aio.AioRpcError, *, address: str, timeout_s: floa
             return build_timeout_error(address, timeout_s)
         case grpc.StatusCode.RESOURCE_EXHAUSTED if details == _NO_SPACE_TEXT:
             other = f"; unless quaestor keeps this etcd, also compact and defragment it, then {ALARM_REMEDY}"
-            remedy = BUILT_IN_REMEDY if address.startswith(UNIX_SCHEME) else MANAGED_ETCD_REMEDY + other
-            return StoreFullError(f"{address} {DATABASE_FULL_MESSAGE}: {remedy}; {DELETE_REMEDY}")
+            remedy = BUILT_IN_ETCD_REMEDY if address.startswith(UNIX_SOCKET_PREFIX) else MANAGED_ETCD_REMEDY + other
+            return StoreFullError(f"{address} {DATABASE_FULL_MESSAGE}: {remedy}; {REFUSED_DELETE_REMEDY}")
         case grpc.StatusCode.DATA_LOSS:
             remedy = "replace the one whose hash is alone (`etcdctl endpoint hashkv`), then run `etcdctl alarm disarm`"
-            if address.startswith(UNIX_SCHEME):
+            if address.startswith(UNIX_SOCKET_PREFIX):
                 remedy = "the peers daemons are correcting that"
             return StoreUnavailableError(f"{address} refuses all changes, as the data of its servers differ: {remedy}")
         case _ if _is_raised_by_etcd(error) and (should_fail_over(error) or has_leader_changed(error)):

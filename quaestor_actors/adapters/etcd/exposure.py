@@ -25,10 +25,10 @@ from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import StoreError
 from quaestor_actors.util.ports import resolve_addresses
 
-TIMEOUT_S = 2.0
+PROBE_TIMEOUT_S = 2.0
 
 
-async def probe_open_addresses(spec: StoreSpec, environ: Mapping[str, str]) -> tuple[str, ...]:
+async def probe_unprotected_addresses(spec: StoreSpec, environ: Mapping[str, str]) -> tuple[str, ...]:
     """Return the addresses of an etcd that anybody can use without credentials.
 
     The endpoints and the advertised addresses of its members are probed.
@@ -86,7 +86,7 @@ async def _probe_peer_port(url: EtcdUrl) -> str | None:
         tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
     try:
         # This port may keep the connection open after its answer.
-        page = await fetch_page(url.address, "/members", tls=tls, timeout_s=TIMEOUT_S, max_bytes=0)
+        page = await fetch_page(url.address, "/members", tls=tls, timeout_s=PROBE_TIMEOUT_S, max_bytes=0)
     except OSError:
         return None
     return None if page is None else address
@@ -110,7 +110,7 @@ async def _call_once(spec: StoreSpec, address: str, environ: Mapping[str, str], 
             address=address,
             channel=open_channel(spec, address),
             login=find_login(spec, environ),
-            timeout_s=TIMEOUT_S,
+            timeout_s=PROBE_TIMEOUT_S,
             log=logging.getLogger("etcd"),
         )
         try:

@@ -10,17 +10,19 @@ import shutil
 from pathlib import Path
 
 from quaestor_actors.adapters.etcd.database import is_database_blank
-from quaestor_actors.adapters.etcd.wal import has_log, is_log_blank
+from quaestor_actors.adapters.etcd.wal import has_write_ahead_log, is_log_blank
 
 LOST_LOG_REASON = "its log is gone, and only its database is left"
 
 
-def has_lost_log(directory: Path, log: Path | None = None) -> bool:
+def has_lost_write_ahead_log(directory: Path, log: Path | None = None) -> bool:
     """Return whether an etcd data directory has a database but no write-ahead log.
 
     etcd would take that for a first start, and skip every write.
     """
-    return not has_log(log or directory / "member" / "wal") and (directory / "member" / "snap" / "db").exists()
+    return (
+        not has_write_ahead_log(log or directory / "member" / "wal") and (directory / "member" / "snap" / "db").exists()
+    )
 
 
 def undo_unfinished_start(directory: Path, log: Path | None = None) -> None:

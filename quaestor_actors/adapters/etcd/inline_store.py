@@ -9,11 +9,11 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from quaestor_actors.adapters.etcd.store_thread import RequestPerformer
+from quaestor_actors.adapters.etcd.store_thread import StoreRequestExecutor
 from quaestor_actors.core.store import Store
 from quaestor_actors.core.store_requests import StoreRequest
 
-LOOP_ITERATIONS = 8
+LOOP_ITERATIONS_PER_REQUEST = 8
 """The number of event loop iterations that are run after each store request.
 
 The request is answered in the first, and a watch reports it two later.
@@ -37,7 +37,7 @@ class InlineStoreRunner:
             on_event: Called with the answers to requests.
             on_crash: Called with an unexpected error.
         """
-        self._performer = RequestPerformer([store], prefix=prefix, owner=None, on_event=on_event)
+        self._performer = StoreRequestExecutor([store], prefix=prefix, owner=None, on_event=on_event)
         self._on_crash = on_crash
         self._loop: asyncio.AbstractEventLoop | None = None
         self._tasks: set[asyncio.Task[None]] = set()
@@ -48,7 +48,7 @@ class InlineStoreRunner:
 
     def perform(self, request: StoreRequest) -> None:
         """Perform a store request, and return when its answers have been given."""
-        self._performer.begin(self, request)
+        self._performer.start_request(self, request)
         self._run(_yield_to_loop())
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
@@ -84,5 +84,5 @@ class InlineStoreRunner:
 
 
 async def _yield_to_loop() -> None:
-    for _ in range(LOOP_ITERATIONS):
+    for _ in range(LOOP_ITERATIONS_PER_REQUEST):
         await asyncio.sleep(0)

@@ -11,16 +11,16 @@ import grpc
 from quaestor_actors.adapters.etcd.status import parse_status
 from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.adapters.etcd.stubs import etcdrpc
-from quaestor_actors.core.etcd.membership import ListedMember
+from quaestor_actors.core.etcd.membership import ListedEtcdMember
 from quaestor_actors.core.etcd.upkeep import EtcdStatus
 
-CHANGE_TIMEOUT_S: Final = 5.0
+ADMIN_CHANGE_TIMEOUT_S: Final = 5.0
 """The timeout of an admin request that changes etcd, such as adding a member.
 
 etcd refuses to change its members until all have been connected for 5 s.
 """
 DEFRAGMENT_TIMEOUT_S: Final = 300.0
-CONCURRENT_WRITERS: Final = 20
+CONCURRENT_EMPTY_WRITES: Final = 20
 """The number of empty log entries that are written concurrently, so that they share one disk sync."""
 
 _UNUSED_KEY: Final = b"quaestor/etcd/none"
@@ -35,7 +35,7 @@ class EtcdAdminClient(EtcdStore):
     It raises the errors of a store.
     """
 
-    async def list_members(self, *, is_linearizable: bool = True) -> tuple[ListedMember, ...]:
+    async def list_members(self, *, is_linearizable: bool = True) -> tuple[ListedEtcdMember, ...]:
         """Return the members of the etcd cluster, as a majority of its servers knows them.
 
         Without `is_linearizable`, return them as this server alone knows them.
@@ -65,13 +65,13 @@ class EtcdAdminClient(EtcdStore):
 
         Only the leader accepts this request.
         """
-        async with self._use_connection(CHANGE_TIMEOUT_S) as connection:
+        async with self._use_connection(ADMIN_CHANGE_TIMEOUT_S) as connection:
             request = etcdrpc.MoveLeaderRequest(targetID=int(member_id, 16))
-            await connection.call_unary(connection.maintenance.MoveLeader, request, timeout_s=CHANGE_TIMEOUT_S)
+            await connection.call_unary(connection.maintenance.MoveLeader, request, timeout_s=ADMIN_CHANGE_TIMEOUT_S)
 
     async def _change_members(self, method: str, request: Any) -> None:
-        async with self._use_connection(CHANGE_TIMEOUT_S) as connection:
-            await connection.call_unary(getattr(connection.cluster, method), request, timeout_s=CHANGE_TIMEOUT_S)
+        async with self._use_connection(ADMIN_CHANGE_TIMEOUT_S) as connection:
+            await connection.call_unary(getattr(connection.cluster, method), request, timeout_s=ADMIN_CHANGE_TIMEOUT_S)
 
     async def read_status(self) -> EtcdStatus:
         """Return the status of the etcd server."""
@@ -96,10 +96,10 @@ class EtcdAdminClient(EtcdStore):
         """
         # If it is to wait for the end of that, 3.5.1 saves its database at a moment at which it must not:
         # https://github.com/etcd-io/etcd/blob/v3.5.1/server/etcdserver/v3_server.go#L240
-        async with self._use_connection(CHANGE_TIMEOUT_S) as connection:
+        async with self._use_connection(ADMIN_CHANGE_TIMEOUT_S) as connection:
             try:
                 request = etcdrpc.CompactionRequest(revision=revision)
-                await connection.call_unary(connection.kv.Compact, request, timeout_s=CHANGE_TIMEOUT_S)
+                await connection.call_unary(connection.kv.Compact, request, timeout_s=ADMIN_CHANGE_TIMEOUT_S)
             except grpc.aio.AioRpcError as error:
                 if "has been compacted" not in (error.details() or ""):
                     raise
@@ -126,10 +126,10 @@ class EtcdAdminClient(EtcdStore):
 
         async def write() -> None:
             for _ in left:
-                async with self._use_connection(CHANGE_TIMEOUT_S) as connection:
-                    await connection.call_unary(connection.kv.DeleteRange, request, timeout_s=CHANGE_TIMEOUT_S)
+                async with self._use_connection(ADMIN_CHANGE_TIMEOUT_S) as connection:
+                    await connection.call_unary(connection.kv.DeleteRange, request, timeout_s=ADMIN_CHANGE_TIMEOUT_S)
 
-        for result in await asyncio.gather(*(write() for _ in range(CONCURRENT_WRITERS)), return_exceptions=True):
+        for result in await asyncio.gather(*(write() for _ in range(CONCURRENT_EMPTY_WRITES)), return_exceptions=True):
             if result is not None:
                 raise result
 
@@ -137,7 +137,7 @@ class EtcdAdminClient(EtcdStore):
         """Clear etcd's NOSPACE alarm, so that it accepts writes again after space was freed."""
         await self._clear_alarm(_NO_SPACE_ALARM)
 
-    async def clear_damage_alarm(self) -> None:
+    async def clear_corruption_alarm(self) -> None:
         """Clear etcd's CORRUPT alarm, so that it accepts writes again after its servers' data was repaired."""
         await self._clear_alarm(_CORRUPT_ALARM)
 
@@ -149,8 +149,8 @@ class EtcdAdminClient(EtcdStore):
                 await ask(etcdrpc.AlarmRequest(action=action, memberID=alarm.memberID, alarm=alarm.alarm))
 
 
-def _to_listed_member(member: Any) -> ListedMember:
-    return ListedMember(
+def _to_listed_member(member: Any) -> ListedEtcdMember:
+    return ListedEtcdMember(
         member_id=f"{member.ID:x}",
         name=member.name,
         peer_urls=tuple(member.peerURLs),

@@ -65,12 +65,12 @@ class MemoryStore:
         self._leases: dict[int, _MemoryLease] = {}
         self._lease_numbers = count(NO_LEASE + 1)
         self._history: deque[WatchBatch] = deque()
-        self._history_events = 0
+        self._history_event_count = 0
         self._oldest_revision = 1
         """The oldest revision from which a watch can start."""
         self._change_event = asyncio.Event()
         """The asyncio event that wakes the watches, which is set and replaced at every change."""
-        self._timer: asyncio.TimerHandle | None = None
+        self._lease_expiry_timer: asyncio.TimerHandle | None = None
         self._is_closed = False
 
     @property
@@ -146,7 +146,7 @@ class MemoryStore:
         self._end_expired_leases()
         lease = next(self._lease_numbers)
         self._leases[lease] = _MemoryLease(ttl_s=ttl_s, ends_at=self._clock() + ttl_s)
-        self._set_timer()
+        self._set_lease_expiry_timer()
         return LeaseState(lease=lease, ttl_s=ttl_s, remaining_s=ttl_s)
 
     async def keep_alive(self, lease: int) -> float:
@@ -182,8 +182,8 @@ class MemoryStore:
     async def close(self) -> None:
         """Close the store. Its watches end."""
         self._is_closed = True
-        if self._timer is not None:
-            self._timer.cancel()
+        if self._lease_expiry_timer is not None:
+            self._lease_expiry_timer.cancel()
         self._change_event.set()
 
     def compact(self, revision: int) -> None:
@@ -192,7 +192,7 @@ class MemoryStore:
         The revision is at most the current one.
         """
         while self._history and self._history[0].revision < revision:
-            self._history_events -= len(self._history.popleft().events)
+            self._history_event_count -= len(self._history.popleft().events)
         self._oldest_revision = max(self._oldest_revision, revision)
 
     def _end_expired_leases(self) -> None:
@@ -217,21 +217,21 @@ class MemoryStore:
         self._apply_operations([Delete(key=key) for key in keys])
         del self._leases[lease]
 
-    def _set_timer(self) -> None:
+    def _set_lease_expiry_timer(self) -> None:
         """Set the timer for the lease that expires next.
 
         If that lease was renewed meanwhile, the timer is set again.
         """
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        if self._lease_expiry_timer is not None:
+            self._lease_expiry_timer.cancel()
+            self._lease_expiry_timer = None
         if self._leases:
             remaining_s = min(found.ends_at for found in self._leases.values()) - self._clock()
-            self._timer = asyncio.get_running_loop().call_later(remaining_s, self._on_lease_timer)
+            self._lease_expiry_timer = asyncio.get_running_loop().call_later(remaining_s, self._on_lease_timer)
 
     def _on_lease_timer(self) -> None:
         self._end_expired_leases()
-        self._set_timer()
+        self._set_lease_expiry_timer()
 
     def _is_condition_met(self, condition: Condition) -> bool:
         entry = self._entries.get(condition.key)
@@ -281,8 +281,8 @@ class MemoryStore:
 
     def _record_batch(self, batch: WatchBatch) -> None:
         self._history.append(batch)
-        self._history_events += len(batch.events)
-        while self._history_events > MAX_HISTORY_EVENTS:
+        self._history_event_count += len(batch.events)
+        while self._history_event_count > MAX_HISTORY_EVENTS:
             self.compact(self._history[0].revision + 1)
         changed, self._change_event = self._change_event, asyncio.Event()
         changed.set()

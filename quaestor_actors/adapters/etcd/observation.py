@@ -2,7 +2,8 @@
 
 It is a separate program because a process that has used gRPC must not fork.
 
-It reads a pickled `StoreSpec` with its `SpaceRules` from its input, and writes the pickled result of `observe_etcd`.
+It reads a pickled `StoreSpec` with its `EtcdQuotaSettings` from its input, and writes the pickled result of
+`observe_etcd`.
 """
 
 from __future__ import annotations
@@ -13,21 +14,23 @@ import pickle
 import sys
 from contextlib import aclosing
 
-from quaestor_actors.adapters.etcd.exposure import probe_open_addresses
-from quaestor_actors.adapters.etcd.space import SpaceReader
-from quaestor_actors.core.etcd.space import DatabaseSpace, SpaceRules
+from quaestor_actors.adapters.etcd.exposure import probe_unprotected_addresses
+from quaestor_actors.adapters.etcd.space import DatabaseSizeReader
+from quaestor_actors.core.etcd.space import DatabaseSpace, EtcdQuotaSettings
 from quaestor_actors.core.spec import StoreSpec
 
 
-async def observe_etcd(store: StoreSpec, rules: SpaceRules | None) -> tuple[tuple[str, ...], DatabaseSpace | None]:
+async def observe_etcd(
+    store: StoreSpec, rules: EtcdQuotaSettings | None
+) -> tuple[tuple[str, ...], DatabaseSpace | None]:
     """Return the addresses at which an etcd answers without credentials, and its disk usage.
 
     Without `rules`, the disk usage is not read.
     """
     if rules is None:
-        return await probe_open_addresses(store, os.environ), None
-    async with aclosing(SpaceReader([store], rules, environ=os.environ)) as reader:
-        addresses, space = await asyncio.gather(probe_open_addresses(store, os.environ), reader.read())
+        return await probe_unprotected_addresses(store, os.environ), None
+    async with aclosing(DatabaseSizeReader([store], rules, environ=os.environ)) as reader:
+        addresses, space = await asyncio.gather(probe_unprotected_addresses(store, os.environ), reader.read())
     return addresses, space
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
-from quaestor_actors.core.location import UNIX_SCHEME, split_address
+from quaestor_actors.core.location import UNIX_SOCKET_PREFIX, split_address
 
 if TYPE_CHECKING:
     import ssl
@@ -26,8 +26,8 @@ async def fetch_page(
         OSError: there is no connection, or no answer in time.
     """
     async with asyncio.timeout(timeout_s):
-        if address.startswith(UNIX_SCHEME):
-            reader, writer = await asyncio.open_unix_connection(address.removeprefix(UNIX_SCHEME))
+        if address.startswith(UNIX_SOCKET_PREFIX):
+            reader, writer = await asyncio.open_unix_connection(address.removeprefix(UNIX_SOCKET_PREFIX))
         else:
             reader, writer = await asyncio.open_connection(*split_address(address), ssl=tls)
         is_success = False

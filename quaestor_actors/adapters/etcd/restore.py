@@ -20,18 +20,18 @@ from quaestor_actors.core.backup.contents import Backup
 from quaestor_actors.core.hosts import cluster_keys
 from quaestor_actors.core.job.record import JobHistory, format_job_record
 from quaestor_actors.core.peers import keys
-from quaestor_actors.core.revision_offset import choose_offset, read_offset
+from quaestor_actors.core.revision_offset import choose_revision_offset, parse_revision_offset
 from quaestor_actors.core.spec import Slot
 from quaestor_actors.core.store import Condition, HasLease, HasRevision, Operation, Put, StoreError
 from quaestor_actors.errors import OperationError
 
-LEASE_S = 10.0
+RESTORE_LEASE_TTL_S = 10.0
 """The time to live of the etcd lease that a restore holds.
 
 If a restore is killed, the groups continue after this time.
 """
-RENEW_INTERVAL_S = 1.0
-TAKE_OVER_TIMEOUT_S = 30.0
+LEASE_RENEW_INTERVAL_S = 1.0
+LEADERSHIP_TAKEOVER_TIMEOUT_S = 30.0
 POLL_INTERVAL_S = 0.05
 
 
@@ -48,7 +48,7 @@ class BackupRestorer:
         self._backup = backup
         self._requester = by
         self._lease = 0
-        self.has_begun = False
+        self.has_begun_writing = False
         """Whether the restore has begun to write, so that etcd may hold a part of the backup."""
 
     async def run(self, etcd: EtcdStore, cluster: str, jobs: Mapping[str, JobHistory]) -> None:
@@ -64,15 +64,15 @@ class BackupRestorer:
             StoreError: etcd refuses, or does not answer.
         """
         self._etcd = etcd
-        self._lease = (await call_with_retries(partial(self._etcd.grant, LEASE_S))).lease
+        self._lease = (await call_with_retries(partial(self._etcd.grant, RESTORE_LEASE_TTL_S))).lease
         renewing = asyncio.create_task(self._keep_lease_alive())
         try:
             await self._acquire_leadership()
             current = await read_snapshot(self._etcd, "")
-            for batch in changes.split_into_batches(changes.list_operations(self._backup, current.values)):
+            for batch in changes.split_into_batches(changes.list_restore_operations(self._backup, current.values)):
                 await self._write(batch)
             if cluster:
-                await self._write_records(cluster, jobs)
+                await self._write_job_and_step_records(cluster, jobs)
             if source := self._backup.source_id:
                 # Only now may the next backup replace this one.
                 await self._write(
@@ -87,7 +87,7 @@ class BackupRestorer:
 
     async def _keep_lease_alive(self) -> None:
         while True:
-            await asyncio.sleep(RENEW_INTERVAL_S)
+            await asyncio.sleep(LEASE_RENEW_INTERVAL_S)
             # If the lease ends, the next write fails.
             with suppress(StoreError):
                 await self._etcd.keep_alive(self._lease)
@@ -97,29 +97,33 @@ class BackupRestorer:
 
         Leaders may save their work until then.
         """
-        give_up_at = time.monotonic() + TAKE_OVER_TIMEOUT_S
+        give_up_at = time.monotonic() + LEADERSHIP_TAKEOVER_TIMEOUT_S
         while True:
             listing = await call_with_retries(partial(self._etcd.range, keys.PREFIX))
             entries = {entry.key: entry for entry in listing.entries}
             restoring, groups = entries.get(keys.RESTORING_KEY), elections.list_groups(listing.entries)
             if restoring is not None and restoring.lease == self._lease:
                 return
-            leaders = elections.find_leaders(groups, self._lease)
-            if operations := list(elections.plan_takeover(groups, self._backup.groups, self._lease, self._requester)):
+            leaders = elections.find_leaders_to_replace(groups, self._lease)
+            if operations := list(
+                elections.plan_leadership_takeover(groups, self._backup.groups, self._lease, self._requester)
+            ):
                 for batch in changes.split_into_batches(operations):
                     await call_with_retries(partial(self._etcd.transact, batch))
             elif restoring is None and not leaders:
-                self.has_begun = True
+                self.has_begun_writing = True
                 own = Put(key=keys.RESTORING_KEY, value=self._requester, lease=self._lease)
-                await self._write_with_offset([own], keys.OFFSET_KEY, HasRevision(key=own.key, mod_revision=0))
+                await self._write_and_raise_revision_offset(
+                    [own], keys.REVISION_OFFSET_KEY, HasRevision(key=own.key, mod_revision=0)
+                )
                 continue
             if time.monotonic() > give_up_at:
                 busy = ", ".join(f"{leader} still leads {group}" for group, leader in leaders.items())
                 why = busy if restoring is None else f"the restore of {restoring.value} still runs"
-                raise OperationError(f"{why or 'the leaders still change'} after {TAKE_OVER_TIMEOUT_S:g} s")
+                raise OperationError(f"{why or 'the leaders still change'} after {LEADERSHIP_TAKEOVER_TIMEOUT_S:g} s")
             await asyncio.sleep(POLL_INTERVAL_S)
 
-    async def _write_records(self, cluster: str, jobs: Mapping[str, JobHistory]) -> None:
+    async def _write_job_and_step_records(self, cluster: str, jobs: Mapping[str, JobHistory]) -> None:
         """Write the records of floating jobs and one-off steps, and raise the revision offset with each batch.
 
         A host reads a job's record only when the job gets another token.
@@ -129,25 +133,28 @@ class BackupRestorer:
             for agent, each in jobs.items()
         }
         records |= {
-            cluster_keys.build_step_key(cluster, Slot(agent, 1)): each for agent, each in self._backup.steps.items()
+            cluster_keys.build_one_off_step_key(cluster, Slot(agent, 1)): each
+            for agent, each in self._backup.steps.items()
         }
         for batch in changes.split_into_batches(Put(key=key, value=value) for key, value in records.items()):
-            while not await self._write_with_offset(
-                batch, cluster_keys.build_offset_key(cluster), self._restore_key_condition
+            while not await self._write_and_raise_revision_offset(
+                batch, cluster_keys.build_token_offset_key(cluster), self._restore_key_condition
             ):
                 # The batch may have been written without an answer. This raises an error if the cause is another one.
                 await self._write([])
 
-    async def _write_with_offset(self, operations: Sequence[Operation], key: str, condition: Condition) -> bool:
+    async def _write_and_raise_revision_offset(
+        self, operations: Sequence[Operation], key: str, condition: Condition
+    ) -> bool:
         """Raise the revision offset in a key, in one transaction with some operations.
 
         Return whether that is known to have succeeded.
         """
         listing = await call_with_retries(partial(self._etcd.get, key))
         entries = {entry.key: entry for entry in listing.entries}
-        highest = max(self._backup.highest_revision, listing.revision + read_offset(entries.get(key)))
-        put = Put(key=key, value=str(choose_offset(time.time(), highest)))
-        conditions = [condition, cluster_keys.require_unchanged(entries, key)]
+        highest = max(self._backup.highest_revision, listing.revision + parse_revision_offset(entries.get(key)))
+        put = Put(key=key, value=str(choose_revision_offset(time.time(), highest)))
+        conditions = [condition, cluster_keys.build_unchanged_condition(entries, key)]
         return (
             await call_with_retries(partial(self._etcd.transact, [*operations, put], conditions=conditions))
         ).succeeded
@@ -167,4 +174,6 @@ class BackupRestorer:
         listing = await call_with_retries(partial(self._etcd.range, keys.PREFIX))
         for name, group in elections.list_groups(listing.entries).items():
             if group.members and group.leader is not None and group.leader.lease == self._lease:
-                await call_with_retries(partial(self._etcd.transact, elections.build_resignation(name, self._lease)))
+                await call_with_retries(
+                    partial(self._etcd.transact, elections.build_resignation_operations(name, self._lease))
+                )

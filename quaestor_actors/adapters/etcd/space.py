@@ -17,7 +17,12 @@ from quaestor_actors.adapters.etcd.connection import EtcdConnection, find_login,
 from quaestor_actors.adapters.etcd.pages import fetch_page
 from quaestor_actors.adapters.etcd.status import parse_status
 from quaestor_actors.adapters.etcd.stubs import etcdrpc
-from quaestor_actors.core.etcd.space import DatabaseSpace, SpaceRules, compute_quota_usage, describe_shortage
+from quaestor_actors.core.etcd.space import (
+    DatabaseSpace,
+    EtcdQuotaSettings,
+    compute_quota_usage,
+    describe_space_warning,
+)
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import StoreDeniedError, StoreError
@@ -29,7 +34,7 @@ INITIAL_READ_INTERVAL_S = 2.0
 
 etcd may start together with its reader.
 """
-QUOTA_INTERVAL_S = 600.0
+QUOTA_READ_INTERVAL_S = 600.0
 """The seconds between two reads of etcd's storage quota.
 
 The quota changes only with a restart, and costs far more to read than the sizes.
@@ -41,20 +46,20 @@ _SIZE_METRIC = b"etcd_mvcc_db_total_size_in_bytes"
 _IN_USE_METRIC = b"etcd_mvcc_db_total_size_in_use_in_bytes"
 
 
-class SpaceReader:
+class DatabaseSizeReader:
     """Reads the database size and quota from the first of several etcd clusters that answers.
 
     All methods belong on one event loop.
     """
 
-    def __init__(self, stores: Sequence[StoreSpec], rules: SpaceRules, *, environ: Mapping[str, str]) -> None:
+    def __init__(self, stores: Sequence[StoreSpec], rules: EtcdQuotaSettings, *, environ: Mapping[str, str]) -> None:
         """Store the settings, without connecting yet.
 
         `environ` has the user and the password of a store that names none.
         """
         self._rules = rules
         self._stores = [
-            [_ServerSpaceReader(store, join_address(*endpoint), rules, environ) for endpoint in store.endpoints]
+            [_ServerDatabaseSizeReader(store, join_address(*endpoint), rules, environ) for endpoint in store.endpoints]
             for store in stores
         ]
 
@@ -84,13 +89,13 @@ class SpaceReader:
                 await server.close()
 
 
-class _ServerSpaceReader:
+class _ServerDatabaseSizeReader:
     """Reads the database size and quota of one etcd server.
 
     The connection stays open while the server answers.
     """
 
-    def __init__(self, spec: StoreSpec, address: str, rules: SpaceRules, environ: Mapping[str, str]) -> None:
+    def __init__(self, spec: StoreSpec, address: str, rules: EtcdQuotaSettings, environ: Mapping[str, str]) -> None:
         self._spec = spec
         self._address = address
         self._rules = rules
@@ -98,7 +103,7 @@ class _ServerSpaceReader:
         self._connection: EtcdConnection | None = None
         self._quota_bytes = rules.quota_bytes
         self._quota_due_at = 0.0
-        self._term = 0
+        self._raft_term = 0
         self._log = logging.getLogger("etcd")
 
     async def read(self) -> DatabaseSpace | None:
@@ -148,9 +153,9 @@ class _ServerSpaceReader:
             has_alarm=found.is_full,
         )
         # A restart often brings a new term. After a warning, somebody is likely to raise the quota.
-        is_short = describe_shortage(space, is_managed=self._rules.is_managed) is not None
-        if is_short or status.raftTerm != self._term or time.monotonic() >= self._quota_due_at:
-            self._term, self._quota_due_at = status.raftTerm, time.monotonic() + QUOTA_INTERVAL_S
+        is_short = describe_space_warning(space, is_managed=self._rules.is_managed) is not None
+        if is_short or status.raftTerm != self._raft_term or time.monotonic() >= self._quota_due_at:
+            self._raft_term, self._quota_due_at = status.raftTerm, time.monotonic() + QUOTA_READ_INTERVAL_S
             await self._read_metrics()
         return replace(space, quota_bytes=self._quota_bytes)
 

@@ -8,11 +8,11 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 
 from quaestor_actors.core.etcd.upkeep import EtcdStatus
 
-_ERRORS_FIELD: Final = 8
-_USED_BYTES_FIELD: Final = 9
+_ERRORS_FIELD_NUMBER: Final = 8
+_USED_BYTES_FIELD_NUMBER: Final = 9
 """The protobuf field number of `dbSizeInUse` in etcd's `Status` answer.
 
-`_ERRORS_FIELD` is that of `errors`.
+`_ERRORS_FIELD_NUMBER` is that of `errors`.
 """
 
 
@@ -20,7 +20,7 @@ def parse_status(status: Any) -> EtcdStatus:
     """Convert etcd's answer to the `Status` RPC into an `EtcdStatus`."""
     unknown = UnknownFieldSet(status)
     fields = [(field.field_number, field.data) for field in map(unknown.__getitem__, range(len(unknown)))]
-    errors = b" ".join(data for number, data in fields if number == _ERRORS_FIELD)
+    errors = b" ".join(data for number, data in fields if number == _ERRORS_FIELD_NUMBER)
     return EtcdStatus(
         member_id=f"{status.header.member_id:x}",
         has_leader=bool(status.leader),
@@ -28,7 +28,7 @@ def parse_status(status: Any) -> EtcdStatus:
         revision=status.header.revision,
         log_index=status.raftIndex,
         size_bytes=status.dbSize,
-        used_bytes=dict(fields).get(_USED_BYTES_FIELD, status.dbSize),
+        used_bytes=dict(fields).get(_USED_BYTES_FIELD_NUMBER, status.dbSize),
         is_full=b"NOSPACE" in errors,
         is_damaged=b"CORRUPT" in errors,
     )

@@ -68,13 +68,13 @@ WRITE_TIMEOUT_S = 1.0
 A write that was sent to a lost leader is never answered; an election and a retry take longer.
 """
 
-CONFIRMATION_TTL_DIVISOR = 3
+LEASE_CONFIRMATION_TTL_DIVISOR = 3
 """The divisor of a lease's TTL that gives the minimum timeout for etcd's majority to confirm a renewal.
 
 With less time, a slow disk could cause a failover.
 """
 
-MAX_CONFIRMATION_ATTEMPTS = 3
+MAX_LEASE_CONFIRMATION_ATTEMPTS = 3
 """The maximum number of attempts to have etcd's majority confirm the renewal of a lease.
 
 The leader may change between two calls, unknown to a server.
@@ -132,11 +132,11 @@ class EtcdStore:
         self._keep_alive_timeout_s = keep_alive_timeout_s or response_timeout_s
         self._readable_key = readable_key.encode()
         self._addresses = tuple(join_address(host, port) for host, port in spec.endpoints)
-        self._failovers = 0
+        self._failover_count = 0
         """The number of times that the store has failed over to the next etcd endpoint."""
         self._known_versions: set[str] = set()
         self._connection: EtcdConnection | None = None
-        self._has_answered = False
+        self._has_endpoint_answered = False
         """Whether the current endpoint has answered."""
         self._has_other_members = False
         """Whether the current endpoint is known to belong to an etcd cluster with several members."""
@@ -147,7 +147,7 @@ class EtcdStore:
     @property
     def address(self) -> str:
         """The address of the etcd endpoint that the current or next call uses, for messages."""
-        return self._addresses[self._failovers % len(self._addresses)]
+        return self._addresses[self._failover_count % len(self._addresses)]
 
     async def range(self, prefix: str) -> Listing:
         """Return all keys that begin with the prefix, as of the newest revision (linearizable)."""
@@ -234,7 +234,7 @@ class EtcdStore:
             await connection.call_unary(
                 connection.kv.Range, etcdrpc.RangeRequest(key=first, range_end=end, count_only=True)
             )
-            await self._warn_of_version(connection)
+            await self._warn_of_known_version_bugs(connection)
             async with AsyncExitStack() as stack:
                 stream = connection.open_stream(
                     connection.watch.Watch, _build_watch_request(prefix, from_revision), _REQUIRE_LEADER_METADATA
@@ -268,9 +268,9 @@ class EtcdStore:
         Raises:
             LeaseNotFoundError: the lease has ended.
         """
-        for _ in range(MAX_CONFIRMATION_ATTEMPTS):
+        for _ in range(MAX_LEASE_CONFIRMATION_ATTEMPTS):
             kept = await self._renew_lease(lease)
-            confirmation_timeout_s = max(self._keep_alive_timeout_s, kept.TTL / CONFIRMATION_TTL_DIVISOR)
+            confirmation_timeout_s = max(self._keep_alive_timeout_s, kept.TTL / LEASE_CONFIRMATION_TTL_DIVISOR)
             # The first answer has the term from before the lease was renewed.
             if await self._read_leader_term(confirmation_timeout_s) != kept.header.raft_term:
                 continue
@@ -316,7 +316,7 @@ class EtcdStore:
         self._spec = spec
         self._addresses = tuple(join_address(host, port) for host, port in spec.endpoints)
         self._keep_alive_timeout_s = keep_alive_timeout_s or self._timeout_s
-        self._failovers, self._has_safe_versions = 0, False
+        self._failover_count, self._has_safe_versions = 0, False
         connection, self._connection = self._connection, None
         if connection is not None:
             await connection.close(f"the settings for {connection.address} have changed")
@@ -361,7 +361,7 @@ class EtcdStore:
             self._log.debug("%s does not tell its version: %s", connection.address, to_printable_line(error.details()))
             return ""
 
-    async def _warn_of_version(self, connection: EtcdConnection) -> None:
+    async def _warn_of_known_version_bugs(self, connection: EtcdConnection) -> None:
         """Log the known bugs of the server's version, once for each version.
 
         An etcd at a Unix socket belongs to the peers daemon, which starts it in such a way that they do no harm.
@@ -427,13 +427,13 @@ class EtcdStore:
     async def _send_write(self, rpc: Callable[[EtcdConnection], Any], request: Any) -> Any:
         timeout_s = self._write_timeout_s
         async with self._use_connection(timeout_s) as connection:
-            if connection.confirms_before_sync is None:
+            if connection.confirms_writes_before_fsync is None:
                 is_old = known_bugs.has_bug(
                     known_bugs.EARLY_ACK_BUG, known_bugs.parse_version(await self._get_cached_version(connection))
                 )
-                connection.confirms_before_sync = is_old and await self._read_sole_member_term() is not None
+                connection.confirms_writes_before_fsync = is_old and await self._read_sole_member_term() is not None
             answer = await connection.call_unary(rpc(connection), request, timeout_s=timeout_s)
-            if connection.confirms_before_sync:
+            if connection.confirms_writes_before_fsync:
                 # It answers this read only when the change is on its disk.
                 read = etcdrpc.RangeRequest(key=self._readable_key, keys_only=True)
                 await connection.call_unary(connection.kv.Range, read, timeout_s=timeout_s)
@@ -474,15 +474,15 @@ class EtcdStore:
             if is_connection_lost(error) if connection.is_local else should_fail_over(error):
                 await self._fail_over(connection, failure)
             raise failure from error
-        if connection is self._connection and not self._has_answered:
-            self._has_answered = True
+        if connection is self._connection and not self._has_endpoint_answered:
+            self._has_endpoint_answered = True
             self._log.info("etcd answers at %s", connection.address)
 
     def _ensure_connection(self) -> EtcdConnection:
         if self._is_closed:
             raise StoreUnavailableError("the connection to etcd was closed")
         if self._connection is None:
-            self._has_answered = self._has_other_members = False
+            self._has_endpoint_answered = self._has_other_members = False
             self._connection = self._connect(self.address)
         return self._connection
 
@@ -499,7 +499,7 @@ class EtcdStore:
         # If several calls fail together, only the first one changes the endpoint.
         if self._connection is connection:
             self._connection = None
-            self._failovers += 1
+            self._failover_count += 1
             self._log.debug("%s; the next call goes to %s", failure, self.address)
         await connection.close(str(failure))
 

@@ -26,26 +26,26 @@ from quaestor_actors.core.store import (
     StoreError,
 )
 from quaestor_actors.core.store_requests import (
-    ChangeFailed,
     ChangeStore,
-    CheckKeys,
     ClockAdvanced,
-    FollowingFailed,
     GrantLease,
     KeepLeaseAlive,
     KeyChangesReceived,
-    KeysChecked,
     KeysListed,
-    LeaseFailed,
+    KeysListedForCheck,
+    KeyWriteFailed,
+    KeyWriteSucceeded,
+    LeaseConfirmed,
     LeaseGone,
-    LeaseHeld,
+    LeaseRequestFailed,
     ListAllKeys,
+    ListKeysForCheck,
+    ListOrWatchFailed,
     RevokeLease,
-    StoreChanged,
     StoreRequest,
+    TransactionFailed,
+    TransactionFinished,
     WatchKeys,
-    WriteDone,
-    WriteFailed,
     WriteKeys,
 )
 
@@ -75,7 +75,7 @@ class StoreThread:
             on_crash: Called on the store's thread with an unexpected error.
         """
         self._loop = LoopThread(name="store", on_crash=on_crash)
-        self._performer = RequestPerformer(stores, prefix=prefix, owner=owner, on_event=on_event)
+        self._performer = StoreRequestExecutor(stores, prefix=prefix, owner=owner, on_event=on_event)
 
     def start(self) -> None:
         """Start the thread."""
@@ -83,7 +83,7 @@ class StoreThread:
 
     def perform(self, request: StoreRequest) -> None:
         """Start a store request, whose answers are passed to `on_event`."""
-        self._loop.post(lambda: self._performer.begin(self._loop, request))
+        self._loop.post(lambda: self._performer.start_request(self._loop, request))
 
     def spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """Run another gRPC coroutine on the store's event loop until `stop`.
@@ -110,16 +110,16 @@ class TaskSpawner(Protocol):
         """Run a coroutine as a task."""
 
 
-class RequestPerformer:
+class StoreRequestExecutor:
     """Executes store requests on an event loop, and sends their answers as events."""
 
     def __init__(
         self, stores: Sequence[Store], *, prefix: str, owner: LeaseOwner | None, on_event: Callable[[Any], None]
     ) -> None:
         self._stores = list(stores)
-        self._has_answered = False
+        self._has_store_answered = False
         self._prefix = prefix
-        self._owner = None if owner is None else owner_record.encode_owner(owner)
+        self._encoded_lease_owner = None if owner is None else owner_record.encode_owner(owner)
         self._send_event = on_event
         self._watch_tasks: list[asyncio.Task[None]] = []
         """The tasks that currently list or watch the keys, including the watch's last check."""
@@ -130,7 +130,7 @@ class RequestPerformer:
         """The store that requests currently go to."""
         return self._stores[0]
 
-    def begin(self, loop: TaskSpawner, request: StoreRequest) -> None:
+    def start_request(self, loop: TaskSpawner, request: StoreRequest) -> None:
         """Start a task for a store request.
 
         A new list or watch request ends the one before it.
@@ -140,7 +140,7 @@ class RequestPerformer:
                 self._cancel_watch_tasks()
                 following = self._list_keys(request) if isinstance(request, ListAllKeys) else self._watch_keys(request)
                 self._watch_tasks = [loop.spawn(following)]
-            case CheckKeys():
+            case ListKeysForCheck():
                 self._watch_tasks[1:] = [loop.spawn(self._check_keys(request))]
             case GrantLease():
                 loop.spawn(self._grant_lease(request))
@@ -170,13 +170,13 @@ class RequestPerformer:
         try:
             granted = await store.grant(request.ttl_s)
             self._record_answer(store)
-            if self._owner is not None:
-                await self._write_owner_record(store, granted.lease, self._owner)
+            if self._encoded_lease_owner is not None:
+                await self._write_owner_record(store, granted.lease, self._encoded_lease_owner)
         except StoreError as error:
             self._try_next_store(store)
-            self._send_event(LeaseFailed(reason=str(error), is_refused=isinstance(error, StoreDeniedError)))
+            self._send_event(LeaseRequestFailed(reason=str(error), is_refused=isinstance(error, StoreDeniedError)))
         else:
-            self._send_event(LeaseHeld(lease=granted.lease, ttl_s=granted.ttl_s))
+            self._send_event(LeaseConfirmed(lease=granted.lease, ttl_s=granted.ttl_s))
 
     async def _write_owner_record(self, store: Store, lease: int, owner: str) -> None:
         try:
@@ -193,10 +193,10 @@ class RequestPerformer:
             self._send_event(LeaseGone(lease=request.lease))
         except StoreError as error:
             self._try_next_store(store)
-            self._send_event(LeaseFailed(reason=str(error), is_refused=isinstance(error, StoreDeniedError)))
+            self._send_event(LeaseRequestFailed(reason=str(error), is_refused=isinstance(error, StoreDeniedError)))
         else:
             self._record_answer(store)
-            self._send_event(LeaseHeld(lease=request.lease, ttl_s=ttl_s))
+            self._send_event(LeaseConfirmed(lease=request.lease, ttl_s=ttl_s))
 
     async def _revoke_lease(self, request: RevokeLease) -> None:
         # Otherwise the lease ends by itself, a little later.
@@ -209,7 +209,7 @@ class RequestPerformer:
             listing = await store.range(self._prefix)
         except StoreError as error:
             self._try_next_store(store)
-            self._send_event(describe_failure(request.number, error))
+            self._send_event(build_watch_failure_event(request.number, error))
         else:
             self._record_answer(store)
             self._send_event(KeysListed(number=request.number, listing=listing))
@@ -220,19 +220,19 @@ class RequestPerformer:
                 async for batch in batches:
                     self._send_event(KeyChangesReceived(number=request.number, batch=batch))
         except StoreError as error:
-            self._send_event(describe_failure(request.number, error))
+            self._send_event(build_watch_failure_event(request.number, error))
         else:
-            self._send_event(FollowingFailed(number=request.number, reason="the watch has ended"))
+            self._send_event(ListOrWatchFailed(number=request.number, reason="the watch has ended"))
 
-    async def _check_keys(self, request: CheckKeys) -> None:
+    async def _check_keys(self, request: ListKeysForCheck) -> None:
         try:
             # No key begins like this, so the answer has only the revision.
-            is_unchanged = (await self.store.range(self._prefix + "\0")).revision == request.unless_revision
+            is_unchanged = (await self.store.range(self._prefix + "\0")).revision == request.skip_if_at_revision
             listing = None if is_unchanged else await self.store.range(self._prefix)
         except StoreError as error:
-            self._send_event(describe_failure(request.number, error))
+            self._send_event(build_watch_failure_event(request.number, error))
         else:
-            self._send_event(KeysChecked(number=request.number, listing=listing))
+            self._send_event(KeysListedForCheck(number=request.number, listing=listing))
 
     async def _write(self, request: WriteKeys) -> None:
         put = tuple(key for key, _ in request.puts)
@@ -244,12 +244,14 @@ class RequestPerformer:
                 puts = [Put(key=key, value=value, lease=request.lease) for key, value in request.puts]
                 revision = (await self.store.transact(puts)).revision
         except LeaseNotFoundError as error:
-            self._send_event(WriteFailed(keys=put + removed, reason=str(error), expired_lease=request.lease))
+            self._send_event(KeyWriteFailed(keys=put + removed, reason=str(error), expired_lease=request.lease))
         except StoreError as error:
             refused = isinstance(error, StoreDeniedError)
-            self._send_event(WriteFailed(keys=put + removed, reason=str(error), is_refused=refused))
+            self._send_event(KeyWriteFailed(keys=put + removed, reason=str(error), is_refused=refused))
         else:
-            self._send_event(WriteDone(lease=request.lease, put_keys=put, revision=revision, removed_keys=removed))
+            self._send_event(
+                KeyWriteSucceeded(lease=request.lease, put_keys=put, revision=revision, removed_keys=removed)
+            )
 
     async def _change_store(self, request: ChangeStore) -> None:
         try:
@@ -257,10 +259,10 @@ class RequestPerformer:
         except StoreError as error:
             # This includes a put whose lease has ended: the next request to keep the lease alive reports that.
             refused = isinstance(error, StoreDeniedError)
-            self._send_event(ChangeFailed(number=request.number, reason=str(error), is_refused=refused))
+            self._send_event(TransactionFailed(number=request.number, reason=str(error), is_refused=refused))
         else:
             self._send_event(
-                StoreChanged(number=request.number, has_succeeded=outcome.succeeded, revision=outcome.revision)
+                TransactionFinished(number=request.number, has_succeeded=outcome.succeeded, revision=outcome.revision)
             )
 
     async def _remove_keys(self, request: WriteKeys) -> None:
@@ -273,25 +275,25 @@ class RequestPerformer:
             await self.store.transact([delete], conditions=[condition])
 
     def _record_answer(self, store: Store) -> None:
-        if not self._has_answered and store is self.store:
-            self._has_answered = True
+        if not self._has_store_answered and store is self.store:
+            self._has_store_answered = True
 
     def _try_next_store(self, store: Store) -> None:
         """Switch to the next configured store, unless a store has already answered once."""
-        if not self._has_answered and store is self.store:
+        if not self._has_store_answered and store is self.store:
             self._stores.append(self._stores.pop(0))
 
 
-def describe_failure(number: int, error: StoreError) -> FollowingFailed:
+def build_watch_failure_event(number: int, error: StoreError) -> ListOrWatchFailed:
     """Return the failure event for an error in listing, watching or checking keys."""
     compacted, refused = isinstance(error, CompactedError), isinstance(error, StoreDeniedError)
-    return FollowingFailed(number=number, reason=str(error), is_compacted=compacted, is_refused=refused)
+    return ListOrWatchFailed(number=number, reason=str(error), is_compacted=compacted, is_refused=refused)
 
 
 async def receive_event(
-    events: asyncio.Queue[follower.FollowerEvent], state: follower.KeyFollower
-) -> follower.FollowerEvent:
-    """Wait for the next store event of a `KeyFollower`, or return `ClockAdvanced` at its next deadline.
+    events: asyncio.Queue[follower.KeyWatcherEvent], state: follower.KeyWatcherState
+) -> follower.KeyWatcherEvent:
+    """Wait for the next store event of a `KeyWatcherState`, or return `ClockAdvanced` at its next deadline.
 
     The follower must hold no lease, and count by the loop's clock.
     """

@@ -20,23 +20,23 @@ from quaestor_actors.core.etcd.known_bugs import Version, parse_version
 if TYPE_CHECKING:
     from pathlib import Path
 
-_IDENTITY_RECORD: Final = 1
-_ENTRY_RECORD: Final = 2
-_SNAPSHOT_RECORD: Final = 5
+_IDENTITY_RECORD_TYPE: Final = 1
+_ENTRY_RECORD_TYPE: Final = 2
+_SNAPSHOT_RECORD_TYPE: Final = 5
 """The type number of a snapshot record."""
-_HEAD_BYTES: Final = 65_536
-_LENGTH_MASK: Final = (1 << 56) - 1
+_LOG_HEAD_BYTES: Final = 65_536
+_RECORD_LENGTH_MASK: Final = (1 << 56) - 1
 """The bit mask for the length in a log record's header.
 
 The bits above it count the record's padding.
 """
-_FOUNDING_TERM: Final = 1
+_INITIAL_RAFT_TERM: Final = 1
 """The Raft term of the log entries that a new etcd cluster's members write before the first election."""
-_VERSION_PATH: Final = b"/0/version"
+_CLUSTER_VERSION_V2_KEY: Final = b"/0/version"
 """The key in etcd's v2 store under which the cluster's version is set, up to etcd 3.5."""
-_VERSION_FIELD: Final = 1300
+_CLUSTER_VERSION_FIELD_NUMBER: Final = 1300
 """The protobuf field number of `cluster_version_set`, which sets the cluster's version from etcd 3.6 on."""
-_VERSION_REQUEST_PATTERN: Final = re.compile(_VERSION_PATH + rb"|\xa2\x51")
+_VERSION_REQUEST_PATTERN: Final = re.compile(_CLUSTER_VERSION_V2_KEY + rb"|\xa2\x51")
 """The pattern that quickly finds the log records that may set the cluster's version.
 
 Both forms of that request match, and few others. Decoding all records would take seconds.
@@ -46,14 +46,14 @@ _MAX_VERSION_RECORD_BYTES: Final = 128
 _VARINT_CONTINUATION_BIT: Final = 128
 
 
-class DataOwner(NamedTuple):
+class EtcdDataOwner(NamedTuple):
     """The IDs of the etcd member and cluster that a data directory belongs to."""
 
     cluster_id: str
     member_id: str
 
 
-def has_log(directory: Path) -> bool:
+def has_write_ahead_log(directory: Path) -> bool:
     """Return whether a directory contains write-ahead log files.
 
     A directory that exists and cannot be read counts as having them.
@@ -64,7 +64,7 @@ def has_log(directory: Path) -> bool:
         return os.path.exists(directory)  # noqa: PTH110 - `Path.exists` raises if a directory may not be entered
 
 
-def read_data_owner(directory: Path) -> DataOwner | None:
+def read_data_owner(directory: Path) -> EtcdDataOwner | None:
     """Return the etcd member that has written the log in a directory, or None if no log is readable."""
     try:
         return next(
@@ -101,8 +101,8 @@ def is_log_blank(directory: Path) -> bool:
         # When etcd opens a log, it cuts off the zeros and adds them again. A kill in between leaves none.
         records = list(_iter_records(_read_head(files[0]) + bytes(8)))
         return [_parse_protobuf_fields(each).get(1) for each in records[1:]] == [
-            _IDENTITY_RECORD,
-            _SNAPSHOT_RECORD,
+            _IDENTITY_RECORD_TYPE,
+            _SNAPSHOT_RECORD_TYPE,
         ] and not _is_written_under_leader(records[2])
     except (ValueError, struct.error, IndexError):
         return False
@@ -134,12 +134,12 @@ def _read_version(record: bytes) -> bytes:
     fields = _parse_protobuf_fields(record)
     request = (
         _parse_protobuf_fields(_get_bytes_field(_parse_protobuf_fields(_get_bytes_field(fields, 3)), 4))
-        if fields.get(1) == _ENTRY_RECORD
+        if fields.get(1) == _ENTRY_RECORD_TYPE
         else {}
     )
-    if request.get(3) == _VERSION_PATH and request.get(2) == b"PUT":
+    if request.get(3) == _CLUSTER_VERSION_V2_KEY and request.get(2) == b"PUT":
         return _get_bytes_field(request, 4)
-    return _get_bytes_field(_parse_protobuf_fields(_get_bytes_field(request, _VERSION_FIELD)), 1)
+    return _get_bytes_field(_parse_protobuf_fields(_get_bytes_field(request, _CLUSTER_VERSION_FIELD_NUMBER)), 1)
 
 
 def _get_bytes_field(fields: dict[int, int | bytes], number: int) -> bytes:
@@ -148,7 +148,7 @@ def _get_bytes_field(fields: dict[int, int | bytes], number: int) -> bytes:
 
 def _read_head(file: Path) -> bytes:
     with file.open("rb") as stream:
-        return stream.read(_HEAD_BYTES)
+        return stream.read(_LOG_HEAD_BYTES)
 
 
 def _iter_records(head: bytes | mmap.mmap) -> Iterator[bytes]:
@@ -159,28 +159,28 @@ def _iter_records(head: bytes | mmap.mmap) -> Iterator[bytes]:
     """
     at = 0
     while field := struct.unpack_from("<Q", head, at)[0]:
-        length = field & _LENGTH_MASK
+        length = field & _RECORD_LENGTH_MASK
         yield head[at + 8 : at + 8 + length]
         at += 8 + (length + 7) // 8 * 8
 
 
 def _is_written_under_leader(record: bytes) -> bool:
     match _parse_protobuf_fields(record):
-        case {1: kind, 3: bytes() as entry} if kind == _ENTRY_RECORD:
-            return int(_parse_protobuf_fields(entry).get(2, 0)) > _FOUNDING_TERM
-        case {1: kind, 3: bytes() as snapshot} if kind == _SNAPSHOT_RECORD:
+        case {1: kind, 3: bytes() as entry} if kind == _ENTRY_RECORD_TYPE:
+            return int(_parse_protobuf_fields(entry).get(2, 0)) > _INITIAL_RAFT_TERM
+        case {1: kind, 3: bytes() as snapshot} if kind == _SNAPSHOT_RECORD_TYPE:
             return int(_parse_protobuf_fields(snapshot).get(1, 0)) > 0
     return False
 
 
-def _parse_data_owner(record: bytes) -> DataOwner | None:
+def _parse_data_owner(record: bytes) -> EtcdDataOwner | None:
     fields = _parse_protobuf_fields(record)
     data = fields.get(3)
-    if fields.get(1) != _IDENTITY_RECORD or not isinstance(data, bytes):
+    if fields.get(1) != _IDENTITY_RECORD_TYPE or not isinstance(data, bytes):
         return None
     match _parse_protobuf_fields(data):
         case {1: int() as member, 2: int() as cluster}:
-            return DataOwner(member_id=f"{member:x}", cluster_id=f"{cluster:x}")
+            return EtcdDataOwner(member_id=f"{member:x}", cluster_id=f"{cluster:x}")
     return None
 
 

@@ -35,7 +35,7 @@ from quaestor_actors.adapters.connections.awake_timeout import AwakeTimeout, sle
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.process_relay import ProcessRelay
 from quaestor_actors.adapters.connections.server_connection import (
-    ConnectLimit,
+    ConcurrentConnectLimiter,
     Credentials,
     ServerTarget,
     call_with_retry,
@@ -57,7 +57,7 @@ MAX_CONNECTING_SERVICES = 128
 With thousands at once, their answers would come after the timeout.
 """
 
-CONNECTING_TIMEOUT_S = 0.5
+CONNECT_PERMIT_TIMEOUT_S = 0.5
 """The seconds after which a slow server stops counting against the limit of concurrent connects.
 
 A server counts until it has reported the health of all its services.
@@ -87,7 +87,7 @@ MAX_RECONNECTS_PER_S = 100
 One reconnect takes about 1 ms of CPU time.
 """
 
-TCP_PRECHECK_THRESHOLD = 50
+MIN_LOST_SERVERS_FOR_TCP_CHECK = 50
 """The number of lost servers from which each gRPC reconnect is preceded by a plain TCP connect.
 
 That takes a twentieth of the time.
@@ -181,7 +181,7 @@ class HealthTiming:
     """The timeout of a `Check` RPC, after which the server counts as busy or hung."""
     heartbeat_interval_s: float
     """The seconds between the periodic `Check` RPCs that find hung servers, whose connections stay open."""
-    check_interval_s: float = 1.0
+    poll_interval_s: float = 1.0
     """The seconds between two polls of a server that has no `Watch` RPC."""
 
 
@@ -262,11 +262,11 @@ class HealthWatch(Generic[Key]):
                 `GRPC_RETRY_DELAYS_S`.
         """
         self._loop = loop
-        self._timing = timing
+        self._health_timing = timing
         self._on_report = on_report
         self._on_check = on_check
         self._may_use_other_protocol = may_use_other_protocol
-        self._connect_limit = ConnectLimit(MAX_CONNECTING_SERVICES)
+        self._connect_limit = ConcurrentConnectLimiter(MAX_CONNECTING_SERVICES)
         self._watched_targets: dict[Key, _WatchedTarget[Key]] = {}
         self._shareable_connections: dict[ServerTarget, _SharedConnection[Key]] = {}
         """The connections that new targets may share."""
@@ -281,7 +281,7 @@ class HealthWatch(Generic[Key]):
         self._watched_targets[key] = _WatchedTarget(shared_connection=shared, server=target.server, service_names=names)
         for name in names:
             shared.keys_by_service.setdefault(name, {})[key] = None
-            shared.link.follow_service(name)
+            shared.link.watch_service(name)
         # Another target with the same services, in another scope, may have brought their health already.
         if all(map(shared.link.get_service_health, names)):
             self._loop.call_later(0, partial(self._report_if_changed, key))
@@ -349,7 +349,7 @@ class HealthWatch(Generic[Key]):
         link = HealthLink(
             server=server,
             process=target.process,
-            timing=self._timing,
+            timing=self._health_timing,
             connect_limit=self._connect_limit,
             compute_reconnect_delay=partial(
                 self._compute_reconnect_delay,
@@ -374,7 +374,7 @@ class HealthWatch(Generic[Key]):
     ) -> float:
         if may_use_other_protocol and failure is not None:
             first_s, last_s = GRPC_RETRY_DELAYS_S
-            if is_other_protocol(failure):
+            if is_non_http2_error(failure):
                 return last_s
             # With TLS, the server may have refused a certificate whose file is renewed soon.
             if not has_tls and _CLOSED_BY_PEER_PATTERN.search(failure):
@@ -387,7 +387,7 @@ class HealthWatch(Generic[Key]):
 
     async def _explain_unreachable(self, address: str) -> str | None:
         """Return why a quick TCP connect to a server fails, or None if a gRPC connection may succeed."""
-        if len(self._lost_connections) < TCP_PRECHECK_THRESHOLD:
+        if len(self._lost_connections) < MIN_LOST_SERVERS_FOR_TCP_CHECK:
             return None
         host, _, port = address.rpartition(":")
         try:
@@ -450,7 +450,7 @@ class HealthLink:
         server: ServerTarget,
         process: ProcessId | None = None,
         timing: HealthTiming,
-        connect_limit: ConnectLimit,
+        connect_limit: ConcurrentConnectLimiter,
         compute_reconnect_delay: Callable[[float, str | None], float],
         explain_unreachable: Callable[[], Awaitable[str | None]],
         on_change: Callable[[Collection[str]], None],
@@ -475,9 +475,9 @@ class HealthLink:
         """The server to which the link connects."""
         self._address = server[0]
         self._process = process
-        self._timing = timing
+        self._health_timing = timing
         self._connect_limit = connect_limit
-        self._held_limit: int = 0
+        self._held_connect_permits: int = 0
         """The number of services that this link currently counts against the limit of concurrent connects."""
         self._compute_reconnect_delay = compute_reconnect_delay
         self._explain_unreachable = explain_unreachable
@@ -492,20 +492,20 @@ class HealthLink:
         self._stub: Any = None
         self._loss_reason: str | None = None
         self._lost_at: float | None = None
-        self._silence: tuple[Health, str] | None = None
+        self._unresponsive_status: tuple[Health, str] | None = None
         """The health and the reason to report while the server does not answer in time, else None."""
         self._answered_at = -math.inf
-        self._has_answered_only_elsewhere = False
+        self._has_answered_only_new_connection = False
         """Whether the server has answered a health check over a new connection, but not over this link's."""
         self.is_stream_limited = False
         """Whether the server allows so few concurrent streams that none may be kept open."""
         self._is_dropped = False
 
-    def follow_service(self, name: str) -> None:
+    def watch_service(self, name: str) -> None:
         """Start watching the health of a service, or of the whole server if the name is empty."""
         if name not in self._tasks_by_service:
             self._tasks_by_service[name] = None
-            self._start_following(name)
+            self._start_watching_service(name)
 
     def forget_service(self, name: str) -> None:
         """Stop watching the health of a service."""
@@ -534,16 +534,16 @@ class HealthLink:
     @property
     def is_healthy(self) -> bool:
         """Whether the server is neither known to be unreachable nor late with an answer."""
-        return self._loss_reason is None and self._silence is None
+        return self._loss_reason is None and self._unresponsive_status is None
 
     def get_service_health(self, name: str) -> ServiceHealth | None:
         """Return the latest health of a watched service, or None if it is not known yet."""
         if self._loss_reason is not None:
             # A server that listens again and answers nothing says more than the end of the last connection.
-            detail = self._loss_reason if self._silence is None else self._silence[1]
+            detail = self._loss_reason if self._unresponsive_status is None else self._unresponsive_status[1]
             return ServiceHealth(service_name=name, health=Health.UNREACHABLE, detail=detail)
-        if self._silence is not None:
-            health, detail = self._silence
+        if self._unresponsive_status is not None:
+            health, detail = self._unresponsive_status
             return ServiceHealth(service_name=name, health=health, detail=detail)
         return self._health_by_service.get(name)
 
@@ -562,39 +562,39 @@ class HealthLink:
         loop = asyncio.get_running_loop()
         size = len(self._tasks_by_service)
         await self._connect_limit.acquire(size)
-        self._held_limit = size
-        limit_timer = loop.call_later(CONNECTING_TIMEOUT_S, self._release_limit)
+        self._held_connect_permits = size
+        limit_timer = loop.call_later(CONNECT_PERMIT_TIMEOUT_S, self._release_connect_permits)
         try:
             # The flag is needed because a task group that is cancelled while one of its tasks fails loses the
             # cancellation.
             while not self._is_dropped:
                 # A connection takes a millisecond of the loop. With thousands at once, nothing else would run.
-                await self._connect_limit.wait_for_tick()
+                await self._connect_limit.wait_for_own_loop_iteration()
                 if (obstacle := await self._explain_unreachable()) is None:
                     await self._run_session()
                 elif self._loss_reason is None or self._process is not None:
-                    self._report_loss(obstacle)
+                    self._report_server_unreachable(obstacle)
                 if self._lost_at is None:
                     self._lost_at = loop.time()
                 failure = self._loss_reason if self._answered_at == -math.inf else None
                 await asyncio.sleep(self._compute_reconnect_delay(loop.time() - self._lost_at, failure))
         finally:
             limit_timer.cancel()
-            self._release_limit()
+            self._release_connect_permits()
 
-    def _release_limit(self) -> None:
+    def _release_connect_permits(self) -> None:
         """Stop counting against the limit of concurrent connects, so that other links can connect."""
-        size, self._held_limit = self._held_limit, 0
+        size, self._held_connect_permits = self._held_connect_permits, 0
         if size:
             self._connect_limit.release(size)
 
     async def _run_session(self) -> None:
         self._health_by_service.clear()
-        self._silence = None
+        self._unresponsive_status = None
         try:
             channel = connect(self.server)
         except OperationError as error:
-            self._report_loss(str(error))
+            self._report_server_unreachable(str(error))
             return
         self.channel = channel
         self._stub = health_pb2_grpc.HealthStub(channel)
@@ -602,9 +602,9 @@ class HealthLink:
             async with asyncio.TaskGroup() as tasks:
                 self._session_tasks = tasks
                 for name in self._tasks_by_service:
-                    self._start_following(name)
-                tasks.create_task(self._check_regularly(self._stub))
-                tasks.create_task(self._keep_connected(channel))
+                    self._start_watching_service(name)
+                tasks.create_task(self._send_heartbeat_checks(self._stub))
+                tasks.create_task(self._watch_connection_state(channel))
         except* _HealthSessionEnded as ends:
             # `_report_lost_connection` has reported them. Python 3.11 keeps them alive in a reference cycle of the task
             # group, and their tracebacks the calls, whose connections would stay open until the next garbage
@@ -617,7 +617,7 @@ class HealthLink:
             self.channel = None
             await channel.close()
 
-    def _start_following(self, name: str) -> None:
+    def _start_watching_service(self, name: str) -> None:
         if self._session_tasks is not None:
             self._tasks_by_service[name] = self._session_tasks.create_task(self._watch_or_poll(self._stub, name))
 
@@ -629,19 +629,19 @@ class HealthLink:
             if has_answered:
                 delay_s = WATCH_RETRY_DELAYS_S[0]
                 # Some servers end the stream after one message. That is like a check, so do not ask more often.
-                await asyncio.sleep(began + self._timing.check_interval_s - loop.time())
+                await asyncio.sleep(began + self._health_timing.poll_interval_s - loop.time())
             elif status is grpc.StatusCode.UNIMPLEMENTED:
-                await self._poll(stub, name)
+                await self._poll_service_health(stub, name)
             else:
-                await self._poll(stub, name, for_s=delay_s)
+                await self._poll_service_health(stub, name, for_s=delay_s)
                 delay_s = grow_delay(delay_s, max_s=longest_s)
-        await self._poll(stub, name)
+        await self._poll_service_health(stub, name)
 
     async def _read_watch_stream(self, stub: Any, name: str) -> tuple[bool, grpc.StatusCode]:
         """Read a service's `Watch` stream to its end, and return whether it sent anything, and its status."""
         call = stub.Watch(health_pb2.HealthCheckRequest(service=name))
-        loop, timeout_s = asyncio.get_running_loop(), self._timing.response_timeout_s
-        timer = loop.call_later(timeout_s, self._poll_meanwhile, stub, name)
+        loop, timeout_s = asyncio.get_running_loop(), self._health_timing.response_timeout_s
+        timer = loop.call_later(timeout_s, self._poll_until_watch_answers, stub, name)
         has_answered = False
         try:
             async for response in call:
@@ -651,57 +651,57 @@ class HealthLink:
                 self._record_health(_convert_status_to_health(name, response.status))
         except grpc.aio.AioRpcError as error:
             if not has_answered:
-                self._check_connection(error)
+                self._end_session_if_unreachable(error)
             return has_answered, error.code()
         finally:
             timer.cancel()
             self._stop_polling(name)
         return has_answered, grpc.StatusCode.OK
 
-    def _poll_meanwhile(self, stub: Any, name: str) -> None:
+    def _poll_until_watch_answers(self, stub: Any, name: str) -> None:
         """Poll a service's health until its `Watch` stream sends a message.
 
         A server with one thread for each watch may have none left.
         """
         if self._session_tasks is not None:
-            self._polling_tasks[name] = self._session_tasks.create_task(self._poll(stub, name))
+            self._polling_tasks[name] = self._session_tasks.create_task(self._poll_service_health(stub, name))
 
     def _stop_polling(self, name: str) -> None:
         if (polling_task := self._polling_tasks.pop(name, None)) is not None:
             polling_task.cancel()
 
-    async def _poll(self, stub: Any, name: str, *, for_s: float = math.inf) -> None:
+    async def _poll_service_health(self, stub: Any, name: str, *, for_s: float = math.inf) -> None:
         loop, interval = asyncio.get_running_loop(), FIRST_POLL_INTERVAL_S
         until = loop.time() + for_s
         while loop.time() < until:
-            verdict = await self._check(stub, name)
+            verdict = await self._check_service_health(stub, name)
             self._record_health(verdict)
-            usual_s = self._timing.check_interval_s
+            usual_s = self._health_timing.poll_interval_s
             interval = usual_s if verdict.health is Health.SERVING else grow_delay(interval, max_s=usual_s)
             await asyncio.sleep(interval)
 
-    async def _check_regularly(self, stub: Any) -> None:
+    async def _send_heartbeat_checks(self, stub: Any) -> None:
         while True:
             # There are no names while the link is being dropped.
-            await self._check(stub, next(iter(self._tasks_by_service), ""))
+            await self._check_service_health(stub, next(iter(self._tasks_by_service), ""))
             self._record_answer()
             # Random, so that a thousand servers that were found at the same time are not always asked at the same time.
             spread = random.uniform(1 - HEARTBEAT_JITTER, 1)  # noqa: S311 - no secret
-            await asyncio.sleep(self._timing.heartbeat_interval_s * spread)
+            await asyncio.sleep(self._health_timing.heartbeat_interval_s * spread)
 
-    async def _check(self, stub: Any, name: str) -> ServiceHealth:
+    async def _check_service_health(self, stub: Any, name: str) -> ServiceHealth:
         """Check a service's health with the `Check` RPC, without a deadline."""
         try:
             return await call_with_retry(partial(self._send_check, stub, name))
         except grpc.aio.AioRpcError as error:
-            self._check_connection(error)
+            self._end_session_if_unreachable(error)
             return _convert_error_to_health(name, error)
 
     async def _send_check(self, stub: Any, name: str) -> ServiceHealth:
         began = time.monotonic()
         call = stub.Check(health_pb2.HealthCheckRequest(service=name))
         timer = asyncio.get_running_loop().call_later(
-            self._timing.response_timeout_s / 2, self._start_investigation, call
+            self._health_timing.response_timeout_s / 2, self._start_diagnosing_slow_check, call
         )
         try:
             response = await call
@@ -710,21 +710,21 @@ class HealthLink:
             self._on_check(time.monotonic() - began)
         return _convert_status_to_health(name, response.status)
 
-    def _check_connection(self, error: grpc.aio.AioRpcError) -> None:
+    def _end_session_if_unreachable(self, error: grpc.aio.AioRpcError) -> None:
         """End the session if a call has failed because the server cannot be connected to."""
         if self.channel is not None and (cause := explain_connection_failure(self.channel, error)) is not None:
             raise self._report_lost_connection(cause) from error
 
-    def _start_investigation(self, call: Any) -> None:
+    def _start_diagnosing_slow_check(self, call: Any) -> None:
         if self._session_tasks is not None:
-            self._session_tasks.create_task(self._investigate_silence(call))
+            self._session_tasks.create_task(self._diagnose_slow_check(call))
 
-    async def _investigate_silence(self, call: Any) -> None:
+    async def _diagnose_slow_check(self, call: Any) -> None:
         """Report the server as busy or hung for as long as it leaves a health check unanswered.
 
         This holds only while the server sends nothing else.
         """
-        loop, timeout_s = asyncio.get_running_loop(), self._timing.response_timeout_s
+        loop, timeout_s = asyncio.get_running_loop(), self._health_timing.response_timeout_s
         delay_s = timeout_s / 2
         while not call.done():
             sign = is_server_responsive(self.server, timeout_s=max(delay_s, MIN_LIVENESS_TIMEOUT_S))
@@ -735,22 +735,24 @@ class HealthLink:
                 continue
             within = f"within {timeout_s:g} s"
             if is_alive:
-                self._report_silence(Health.BUSY, f"accepts connections, but answered no health check {within}")
+                self._report_unresponsive_server(
+                    Health.BUSY, f"accepts connections, but answered no health check {within}"
+                )
                 if await self._answers_on_new_connection(delay_s):
                     # If the server has just become free, it answers this call next.
                     await sleep_awake(delay_s)
                     if not call.done():
                         # The second time is no accident: the link's own open streams block the call.
-                        self._has_answered_only_elsewhere, self.is_stream_limited = (
+                        self._has_answered_only_new_connection, self.is_stream_limited = (
                             True,
-                            self._has_answered_only_elsewhere,
+                            self._has_answered_only_new_connection,
                         )
                         raise self._report_lost_connection(
                             f"answered health checks {within} only over a new connection"
                         )
             else:
-                self._report_silence(Health.TIMEOUT, f"no answer {within}")
-            await sleep_awake(max(delay_s, self._timing.heartbeat_interval_s))
+                self._report_unresponsive_server(Health.TIMEOUT, f"no answer {within}")
+            await sleep_awake(max(delay_s, self._health_timing.heartbeat_interval_s))
 
     async def _answers_on_new_connection(self, timeout_s: float) -> bool:
         """Return whether the server answers a check over another connection, whatever the answer."""
@@ -765,7 +767,7 @@ class HealthLink:
                 return error.code() not in _NO_ANSWER_CODES
         return True
 
-    async def _keep_connected(self, channel: grpc.aio.Channel) -> None:
+    async def _watch_connection_state(self, channel: grpc.aio.Channel) -> None:
         """Monitor the channel's state, and end the session when the connection is lost.
 
         This is for servers without `Watch`, which have no stream that breaks.
@@ -784,49 +786,51 @@ class HealthLink:
                 raise self._report_lost_connection("closed by the server, which accepts no new one") from None
             if state is grpc.ChannelConnectivity.TRANSIENT_FAILURE:
                 # This fails at once, with the reason.
-                await self._check(self._stub, next(iter(self._tasks_by_service), ""))
+                await self._check_service_health(self._stub, next(iter(self._tasks_by_service), ""))
 
     async def _await_first_answer(self) -> None:
-        await sleep_awake(min(FIRST_ANSWER_TIMEOUT_S, self._timing.response_timeout_s / 2))
+        await sleep_awake(min(FIRST_ANSWER_TIMEOUT_S, self._health_timing.response_timeout_s / 2))
         if self._loss_reason is not None:
             self._loss_reason = None
-            self._report_silence(Health.BUSY, "accepts connections again, but has answered no health check yet")
+            self._report_unresponsive_server(
+                Health.BUSY, "accepts connections again, but has answered no health check yet"
+            )
 
     def _record_health(self, verdict: ServiceHealth) -> None:
         self._health_by_service[verdict.service_name] = verdict
         self._record_answer(verdict.service_name)
-        if self._held_limit and len(self._health_by_service) == len(self._tasks_by_service):
-            self._release_limit()
+        if self._held_connect_permits and len(self._health_by_service) == len(self._tasks_by_service):
+            self._release_connect_permits()
 
     def _record_answer(self, *names: str) -> None:
         """Record that the server is responsive, and report a possible change in the named services' health."""
         was_well = self.is_healthy
         self._answered_at = asyncio.get_running_loop().time()
-        self._silence = None
+        self._unresponsive_status = None
         self._loss_reason = None
         self._lost_at = None
         if names or not was_well:
             self._on_change(names if was_well else tuple(self._tasks_by_service))
 
-    def _report_silence(self, health: Health, detail: str) -> None:
-        self._release_limit()
-        self._silence = health, detail
+    def _report_unresponsive_server(self, health: Health, detail: str) -> None:
+        self._release_connect_permits()
+        self._unresponsive_status = health, detail
         self._on_change(tuple(self._tasks_by_service))
 
     def _report_lost_connection(self, cause: str) -> _HealthSessionEnded:
-        self._report_loss(cause)
+        self._report_server_unreachable(cause)
         return _HealthSessionEnded(cause)
 
-    def _report_loss(self, cause: str) -> None:
-        self._release_limit()
+    def _report_server_unreachable(self, cause: str) -> None:
+        self._release_connect_permits()
         # The ending session takes no more tasks. Services that are added now are followed from the next session on.
         self._session_tasks = None
-        self._silence = None
+        self._unresponsive_status = None
         self._loss_reason = f"{to_printable_line(cause).rstrip('.')} (connection to {self._address})"
         self._on_change(tuple(self._tasks_by_service))
 
 
-def is_other_protocol(detail: str) -> bool:
+def is_non_http2_error(detail: str) -> bool:
     """Return whether a gRPC error message says that the server answered in a protocol other than HTTP/2."""
     return _OTHER_PROTOCOL_PATTERN.search(detail) is not None
 

@@ -43,7 +43,7 @@ Key = TypeVar("Key", bound=Hashable)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class IdleTarget:
+class IdlenessTarget:
     """A server that is polled until it has no running requests."""
 
     address: str
@@ -61,7 +61,7 @@ class IdleTarget:
         return self.address, self.credentials
 
 
-class IdlenessWatch(Generic[Key]):
+class IdlenessPoller(Generic[Key]):
     """Polls any number of servers, and reports each of them once, when it is idle.
 
     Call all methods on the loop (`LoopThread.post`). `on_idle` runs there, never before `add` has returned. It gets the
@@ -75,7 +75,7 @@ class IdlenessWatch(Generic[Key]):
         self._tasks: dict[Key, asyncio.Task[None]] = {}
         self._cancelled_tasks: set[asyncio.Task[None]] = set()
 
-    def add(self, key: Key, target: IdleTarget) -> None:
+    def add(self, key: Key, target: IdlenessTarget) -> None:
         """Start polling a server under the caller's key, replacing any previous server with that key."""
         self.remove(key)
         self._tasks[key] = self._loop.spawn(self._report_when_idle(key, target))
@@ -96,7 +96,7 @@ class IdlenessWatch(Generic[Key]):
         if self._cancelled_tasks:
             await asyncio.wait(list(self._cancelled_tasks))
 
-    async def _report_when_idle(self, key: Key, target: IdleTarget) -> None:
+    async def _report_when_idle(self, key: Key, target: IdlenessTarget) -> None:
         try:
             detail = await self._wait_until_idle(target) if target.service_names else "there is no service to ask"
         except OperationError as error:
@@ -104,7 +104,7 @@ class IdlenessWatch(Generic[Key]):
         del self._tasks[key]
         self._on_idle(key, detail)
 
-    async def _wait_until_idle(self, target: IdleTarget) -> str:
+    async def _wait_until_idle(self, target: IdlenessTarget) -> str:
         started = self._loop.time()
         async with connect(target.server) as channel:
             stub = load_reporting_pb2_grpc.LoadReportingGrpcStub(channel)
@@ -128,13 +128,13 @@ class _RunningRequests:
 
 
 async def _fetch_load(
-    stub: load_reporting_pb2_grpc.LoadReportingGrpcAsyncStub, target: IdleTarget, name: str
+    stub: load_reporting_pb2_grpc.LoadReportingGrpcAsyncStub, target: IdlenessTarget, name: str
 ) -> _RunningRequests:
     request = load_reporting_pb2.LoadReportRequest(scope=target.scope, service_name=name)
     try:
         response = await call_with_retry(lambda: stub.ReportLoad(request, timeout=REPORT_LOAD_TIMEOUT_S))
     except grpc.aio.AioRpcError as error:
-        if error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED or await _is_busy(target, error):
+        if error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED or await _is_server_busy(target, error):
             return _RunningRequests(current_requests=1)
         return _RunningRequests(
             unknown_reason=f'service "{name}" does not report its load: {_describe_rpc_error(target, error)}'
@@ -142,12 +142,12 @@ async def _fetch_load(
     return _RunningRequests(current_requests=max(0, response.server_stats.current_requests))
 
 
-async def _is_busy(target: IdleTarget, error: grpc.aio.AioRpcError) -> bool:
+async def _is_server_busy(target: IdlenessTarget, error: grpc.aio.AioRpcError) -> bool:
     is_late = error.code() is grpc.StatusCode.DEADLINE_EXCEEDED
     return is_late and await is_server_responsive(target.server, timeout_s=REPORT_LOAD_TIMEOUT_S)
 
 
-def _describe_rpc_error(target: IdleTarget, error: grpc.aio.AioRpcError) -> str:
+def _describe_rpc_error(target: IdlenessTarget, error: grpc.aio.AioRpcError) -> str:
     match error.code():
         case grpc.StatusCode.DEADLINE_EXCEEDED:
             return f"no answer within {REPORT_LOAD_TIMEOUT_S:g} s"

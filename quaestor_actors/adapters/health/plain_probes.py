@@ -33,7 +33,7 @@ from quaestor_actors.adapters.connections.awake_timeout import AwakeTimeout
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.process_relay import ProcessRelay
 from quaestor_actors.adapters.connections.server_connection import to_printable_line
-from quaestor_actors.adapters.connections.tcp import LINE_LIMIT, describe_connection_error, open_tcp_connection
+from quaestor_actors.adapters.connections.tcp import MAX_LINE_BYTES, describe_connection_error, open_tcp_connection
 from quaestor_actors.adapters.connections.tls import load_client_context
 from quaestor_actors.adapters.health.grpc_health import HealthReport
 from quaestor_actors.adapters.machine import spawning
@@ -55,7 +55,7 @@ MAX_CONCURRENT_CHECKS = 32
 Others wait, and their timeouts start after the wait.
 """
 
-MAX_SLOT_HOLD_S = 1.0
+MAX_CHECK_SLOT_HOLD_S = 1.0
 """The seconds after which a running check no longer counts toward `MAX_CONCURRENT_CHECKS`.
 
 Otherwise the hung members of one agent would delay the checks of all.
@@ -82,9 +82,9 @@ The first delay is `COMMAND_STARTUP_MIN_DELAY_S`. Running a command costs more t
 UNREACHABLE_MAX_DELAY_S = 1.0
 """The longest delay between checks of an unreachable server. A refused connection costs almost nothing."""
 
-DISCARD_MAX_BYTES = 65_536
+RESPONSE_DISCARD_MAX_BYTES = 65_536
 
-DISCARD_TIMEOUT_S = 0.2
+RESPONSE_DISCARD_TIMEOUT_S = 0.2
 """The time limit for reading and discarding the rest of an HTTP response.
 
 `RESPONSE_DISCARD_MAX_BYTES` is the size limit. A server whose response is cut off logs errors.
@@ -93,7 +93,7 @@ DISCARD_TIMEOUT_S = 0.2
 OUTPUT_TAIL_BYTES = 4_096
 """The number of bytes kept from the end of a command's output, to quote its last line."""
 
-PIPE_BYTES = 65_536
+PIPE_CAPACITY_BYTES = 65_536
 """The capacity of a pipe (pipe(7)), so that one read empties it."""
 
 KILL_WAIT_S = 1.0
@@ -213,13 +213,13 @@ class PlainProbes(Generic[Key]):
 
     async def _probe_target(self, key: Key, target: PlainTarget) -> None:
         if target.process is None:
-            await self._check_regularly(key, target, self._build_check(target))
+            await self._check_periodically(key, target, self._build_check(target))
             return
         async with ProcessRelay(target.process, target.host_name, target.port or 0) as relay:
             check = self._build_check(replace(target, port=relay.port))
-            await self._check_regularly(key, target, partial(_check_through_relay, relay, target, check))
+            await self._check_periodically(key, target, partial(_check_through_relay, relay, target, check))
 
-    async def _check_regularly(self, key: Key, target: PlainTarget, check: Check) -> None:
+    async def _check_periodically(self, key: Key, target: PlainTarget, check: Check) -> None:
         probe = PlainProbe(
             target=target,
             check=partial(self._run_check_in_slot, key, check),
@@ -255,7 +255,7 @@ class PlainProbes(Generic[Key]):
                 holds_slot = False
                 self._check_slots.release()
 
-        timer = asyncio.get_running_loop().call_later(MAX_SLOT_HOLD_S, release_slot)
+        timer = asyncio.get_running_loop().call_later(MAX_CHECK_SLOT_HOLD_S, release_slot)
         try:
             return await check()
         finally:
@@ -394,7 +394,7 @@ async def check_http_get(
     except OSError as error:
         return _build_unreachable_result(host_name, port, error)
     if line:
-        return _judge_status_line(path, line)
+        return _evaluate_http_status_line(path, line)
     detail = f"{join_address(host_name, port)} closed the connection without an answer"
     return CheckResult(health=Health.UNREACHABLE, detail=detail)
 
@@ -419,17 +419,17 @@ async def _read_status_line(reader: asyncio.StreamReader) -> bytes:
     except asyncio.IncompleteReadError as error:
         return error.partial
     except asyncio.LimitOverrunError:
-        return await reader.read(LINE_LIMIT)
+        return await reader.read(MAX_LINE_BYTES)
 
 
 async def _discard_rest_of_response(reader: asyncio.StreamReader) -> None:
     # The status is known, so the rest of the answer cannot change the verdict.
     with suppress(TimeoutError, OSError, asyncio.IncompleteReadError):
-        async with asyncio.timeout(DISCARD_TIMEOUT_S):
-            await reader.readexactly(DISCARD_MAX_BYTES)
+        async with asyncio.timeout(RESPONSE_DISCARD_TIMEOUT_S):
+            await reader.readexactly(RESPONSE_DISCARD_MAX_BYTES)
 
 
-def _judge_status_line(path: str, line: bytes) -> CheckResult:
+def _evaluate_http_status_line(path: str, line: bytes) -> CheckResult:
     found = _STATUS_LINE.fullmatch(line)
     if found is None:
         answer = to_printable_line(line.decode("latin-1").strip())
@@ -439,7 +439,9 @@ def _judge_status_line(path: str, line: bytes) -> CheckResult:
     return CheckResult(health=health, detail=to_printable_line(f"GET {path} is answered with status {status}"))
 
 
-_abandoned_starts: dict[tuple[str, str | None], tuple[bounded.BackgroundCall[subprocess.Popen[bytes]], str]] = {}
+_abandoned_command_starts: dict[
+    tuple[str, str | None], tuple[bounded.BackgroundCall[subprocess.Popen[bytes]], str]
+] = {}
 """The attempts to start a probe command that were still blocked when their check ended.
 
 The key is the command and its directory. Each value includes the path for which the start waits.
@@ -478,7 +480,7 @@ class CommandProbe:
         self._links = links
         self._running_command: _RunningCommand | None = None
         self._is_starting = False
-        self._awaited_path = ""
+        self._last_accessed_path = ""
         """The last path that was accessed to start the command. It is named if the start hangs."""
 
     async def run_check(self, *, timeout_s: float) -> CheckResult:
@@ -487,12 +489,12 @@ class CommandProbe:
             async with AwakeTimeout(timeout_s):
                 if self._running_command is not None:
                     await self._running_command.exit_event.wait()
-                self._running_command = _RunningCommand(await self._start_on_thread())
+                self._running_command = _RunningCommand(await self._start_command_on_thread())
                 await self._running_command.exit_event.wait()
         except TimeoutError:
             if self._is_starting:
                 return CheckResult(
-                    health=Health.TIMEOUT, detail=to_printable_line(str(UnresponsiveError(self._awaited_path)))
+                    health=Health.TIMEOUT, detail=to_printable_line(str(UnresponsiveError(self._last_accessed_path)))
                 )
             return CheckResult(health=Health.TIMEOUT, detail=f"the command did not end within {timeout_s:g} s")
         except (OSError, ValueError) as error:
@@ -502,34 +504,34 @@ class CommandProbe:
             )
         finally:
             await self._kill_running_command()
-        return _judge_command(self._running_command)
+        return _evaluate_command_exit(self._running_command)
 
-    async def _start_on_thread(self) -> subprocess.Popen[bytes]:
+    async def _start_command_on_thread(self) -> subprocess.Popen[bytes]:
         """Start the probe command on a thread.
 
         A start left from an earlier check is awaited first, so that none pile up.
         """
         key, self._is_starting = (self._command, self._working_directory), True
-        if (late := _abandoned_starts.get(key)) is not None:
-            self._awaited_path = late[1]
-            await _wait_for_call(late[0])
-            _abandoned_starts.pop(key, None)
+        if (late := _abandoned_command_starts.get(key)) is not None:
+            self._last_accessed_path = late[1]
+            await _wait_for_background_call(late[0])
+            _abandoned_command_starts.pop(key, None)
         call = bounded.BackgroundCall(self._spawn_command)
         try:
-            await _wait_for_call(call)
+            await _wait_for_background_call(call)
         except asyncio.CancelledError:
             call.abandon(_kill_abandoned_process)
-            _abandoned_starts[key] = call, self._awaited_path
+            _abandoned_command_starts[key] = call, self._last_accessed_path
             # The command may run already, and must have ended when the probes are closed.
             with suppress(TimeoutError):
                 async with asyncio.timeout(KILL_WAIT_S):
-                    await _wait_for_call(call)
+                    await _wait_for_background_call(call)
             raise
         self._is_starting = False
         return call.get_result()
 
     def _spawn_command(self) -> subprocess.Popen[bytes]:
-        self._awaited_path = next((link for link, _ in self._links), self._command)
+        self._last_accessed_path = next((link for link, _ in self._links), self._command)
         moved = find_retargeted_links(self._links)
         arguments = [
             substitute_link_targets(self._fill_placeholders(argument), moved) for argument in shlex.split(self._command)
@@ -538,7 +540,7 @@ class CommandProbe:
             raise ValueError("it is empty")
         directory = None if self._working_directory is None else substitute_link_targets(self._working_directory, moved)
         for path in filter(None, (directory, arguments[0])):
-            self._awaited_path = path
+            self._last_accessed_path = path
             if spawning.POPEN_BLOCKS_THREADS or path is directory:
                 bounded.probe_file_system(shutil.which(path) or path)
         return subprocess.Popen(
@@ -565,7 +567,7 @@ class CommandProbe:
                 await self._running_command.exit_event.wait()
 
 
-async def _wait_for_call(call: bounded.BackgroundCall[subprocess.Popen[bytes]]) -> None:
+async def _wait_for_background_call(call: bounded.BackgroundCall[subprocess.Popen[bytes]]) -> None:
     loop, ended = asyncio.get_running_loop(), asyncio.Event()
 
     def wake() -> None:
@@ -619,7 +621,7 @@ class _RunningCommand:
 
     def _read_output(self) -> None:
         try:
-            piece = os.read(self._stdout, PIPE_BYTES)
+            piece = os.read(self._stdout, PIPE_CAPACITY_BYTES)
         except BlockingIOError:
             return
         if not piece:
@@ -640,7 +642,7 @@ class _RunningCommand:
         self.exit_event.set()
 
 
-def _judge_command(run: _RunningCommand) -> CheckResult:
+def _evaluate_command_exit(run: _RunningCommand) -> CheckResult:
     if run.exit_code == 0:
         return CheckResult(health=Health.SERVING, detail="the command exits with code 0")
     lines = run.output.decode("utf-8", errors="replace").strip().splitlines()

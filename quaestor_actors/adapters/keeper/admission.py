@@ -7,13 +7,19 @@ import logging
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING
 
-from quaestor_actors.adapters.keeper.hosts import LocalEtcd, NewMembership, OtherHosts, fetch_host_reports, is_serving
+from quaestor_actors.adapters.keeper.hosts import (
+    LocalEtcd,
+    NewMembership,
+    OtherHostsClient,
+    fetch_host_reports,
+    is_host_serving,
+)
 from quaestor_actors.adapters.keeper.peer_port import EtcdClusterView, fetch_members
 from quaestor_actors.core.etcd.founding import EtcdHost
 from quaestor_actors.core.etcd.membership import (
     AdmissionStep,
     CannotJoinError,
-    ListedMember,
+    ListedEtcdMember,
     format_initial_cluster,
     plan_admission,
 )
@@ -22,18 +28,20 @@ from quaestor_actors.core.store import StoreError, StoreUnavailableError
 if TYPE_CHECKING:
     from quaestor_actors.adapters.etcd.members import EtcdAdminClient
 
-RETRY_DELAY_S = 0.5
+MEMBER_CHANGE_RETRY_DELAY_S = 0.5
 MEMBER_CHANGE_TIMEOUT_S = 6.0
 """The seconds for which etcd may refuse a change of its members after the previous change."""
 
 
-class Admitter:
+class EtcdMemberAdmitter:
     """Adds a new host to the members of etcd.
 
     It runs on the host of the admitting server, or on the new host.
     """
 
-    def __init__(self, server: EtcdHost, store: EtcdAdminClient, local_etcd: LocalEtcd, others: OtherHosts) -> None:
+    def __init__(
+        self, server: EtcdHost, store: EtcdAdminClient, local_etcd: LocalEtcd, others: OtherHostsClient
+    ) -> None:
         """Store the admitting server, a client for it, this host's etcd, and the client for the other hosts."""
         self._server, self._store, self._local_etcd, self._other_hosts = server, store, local_etcd, others
 
@@ -49,18 +57,18 @@ class Admitter:
             CannotJoinError: it may not join.
             StoreError: etcd refuses the change, or does not answer.
         """
-        files, key = self._local_etcd.files, build_invitation_key(newcomer, self._server, self._local_etcd.this_host)
+        files, key = self._local_etcd.files, build_admission_key(newcomer, self._server, self._local_etcd.this_host)
         end = asyncio.get_running_loop().time() + MEMBER_CHANGE_TIMEOUT_S
         while True:
-            is_expected = files.invitations.get(key) == ticket
+            is_expected = files.admitted_tickets.get(key) == ticket
             # There may be no majority without the newcomer.
             members = await (self._list_members_without_quorum() if is_expected else self._store.list_members())
-            unnamed = [each for each in members if each.name and not each.is_at(*urls)]
+            unnamed = [each for each in members if each.name and not each.has_peer_url(*urls)]
             reports = await fetch_host_reports(self._other_hosts, (each.host for each in unnamed))
-            serving = [each.member_id for each in unnamed if is_serving(reports[each.name])]
+            serving = [each.member_id for each in unnamed if is_host_serving(reports[each.name])]
             change = plan_admission(members, newcomer.url, urls, is_expected=is_expected, serving_ids=serving)
             if change == AdmissionStep():
-                return build_membership(members, newcomer)
+                return build_new_membership(members, newcomer)
             try:
                 if change.member_to_remove:
                     await self._store.remove_member(change.member_to_remove)
@@ -68,21 +76,21 @@ class Admitter:
                     logging.getLogger("etcd").warning(text, newcomer.address, change.member_to_remove)
                 else:
                     # The answer may be lost, and the host asks again then.
-                    files.record_invitation(key, ticket)
+                    files.record_admitted_ticket(key, ticket)
                     await self._store.add_member(newcomer.url)
             except StoreUnavailableError:
                 if asyncio.get_running_loop().time() > end:
                     raise
-                await asyncio.sleep(RETRY_DELAY_S)
+                await asyncio.sleep(MEMBER_CHANGE_RETRY_DELAY_S)
 
-    async def _list_members_without_quorum(self) -> Sequence[ListedMember]:
+    async def _list_members_without_quorum(self) -> Sequence[ListedEtcdMember]:
         found = await fetch_members(self._server.url, self._local_etcd.tls)
         if not isinstance(found, EtcdClusterView):
             raise StoreUnavailableError(f"its etcd does not answer at {self._server.url}")
         return found.members
 
 
-def build_invitation_key(newcomer: EtcdHost, server: EtcdHost, this: EtcdHost) -> str:
+def build_admission_key(newcomer: EtcdHost, server: EtcdHost, this: EtcdHost) -> str:
     """Return the key under which the admission of a new host by one etcd server is recorded.
 
     The key is per server, because another server may still list the previous member.
@@ -90,12 +98,12 @@ def build_invitation_key(newcomer: EtcdHost, server: EtcdHost, this: EtcdHost) -
     return newcomer.url if server == this else f"{newcomer.url} at {server.url}"
 
 
-def build_membership(members: Sequence[ListedMember], newcomer: EtcdHost) -> NewMembership:
+def build_new_membership(members: Sequence[ListedEtcdMember], newcomer: EtcdHost) -> NewMembership:
     """Return etcd's `--initial-cluster` value and the member id for a newly added host."""
-    (own,) = (each for each in members if each.is_at(newcomer.url))
+    (own,) = (each for each in members if each.has_peer_url(newcomer.url))
     return NewMembership(format_initial_cluster(members, newcomer.url, newcomer.address), own.member_id)
 
 
-def explain_refusal(server: EtcdHost, error: StoreError | CannotJoinError) -> str:
+def explain_refused_admission(server: EtcdHost, error: StoreError | CannotJoinError) -> str:
     """Return the message that says why an etcd server has not added this host as a member."""
     return f"{server.address} cannot take this host in: {error}"

@@ -35,7 +35,9 @@ def write_certificates(directory: Path, *, host_name: str, cookie_file: Path | N
     ca_file, host = directory / CA_CERTIFICATE_FILE, directory / HOST_CERTIFICATE_FILE
     stamp = ca_file.with_name("stamp")
     with suppress(FileNotFoundError):
-        if stamp.read_bytes() == _compute_stamp(cookie, addresses, (ca_file.read_bytes(), host.read_bytes())):
+        if stamp.read_bytes() == _compute_certificates_digest(
+            cookie, addresses, (ca_file.read_bytes(), host.read_bytes())
+        ):
             return
     identity = make_identity(cookie or os.urandom(COOKIE_BYTES), addresses)
     # etcd reads its certificate and key for each connection. In one file they always belong together.
@@ -44,10 +46,10 @@ def write_certificates(directory: Path, *, host_name: str, cookie_file: Path | N
         each.mkdir(mode=0o700, parents=True, exist_ok=True)
     for file, content in zip((ca_file, host), contents, strict=True):
         write_atomically(file, content)
-    write_atomically(stamp, _compute_stamp(cookie, addresses, contents))
+    write_atomically(stamp, _compute_certificates_digest(cookie, addresses, contents))
 
 
-def _compute_stamp(cookie: bytes, addresses: Iterable[str], contents: Iterable[bytes]) -> bytes:
+def _compute_certificates_digest(cookie: bytes, addresses: Iterable[str], contents: Iterable[bytes]) -> bytes:
     """Return a digest of the certificate files, the cookie and the addresses.
 
     It also reveals a file that a power cut has torn.

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from quaestor_actors.adapters.keeper.data import EtcdFiles
 from quaestor_actors.adapters.keeper.hosts import LocalEtcd
-from quaestor_actors.adapters.keeper.peer_port import PeerTls
+from quaestor_actors.adapters.keeper.peer_port import EtcdPeerTlsFiles
 from quaestor_actors.core.etcd.founding import EtcdHost
 from quaestor_actors.core.etcd.space import read_quota
 from quaestor_actors.core.etcd.upkeep import MAX_HISTORY_REVISIONS, UpkeepRules
@@ -34,7 +34,7 @@ def parse_local_etcd(flags: Mapping[str, str], *, directory: Path, owner: tuple[
         this_host=this,
         hosts=tuple(EtcdHost(*each) for each in sorted(urls.items())),
         files=EtcdFiles(data, data=data / "member", etcd=data, log=Path(log) if log else None, owner=owner),
-        tls=PeerTls(
+        tls=EtcdPeerTlsFiles(
             resolve_path("peer-trusted-ca-file"), resolve_path("peer-cert-file"), resolve_path("peer-key-file")
         ),
     )
@@ -45,5 +45,5 @@ def parse_upkeep_rules(flags: Mapping[str, str]) -> UpkeepRules:
     retention = flags.get("auto-compaction-mode"), flags.get("auto-compaction-retention")
     return UpkeepRules(
         quota_bytes=read_quota(flags) or sys.maxsize,
-        has_own_retention=retention != ("revision", str(MAX_HISTORY_REVISIONS)),
+        has_user_retention=retention != ("revision", str(MAX_HISTORY_REVISIONS)),
     )

@@ -15,20 +15,25 @@ from dataclasses import replace
 from math import inf
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.adapters.keeper.admission import Admitter, build_invitation_key, build_membership, explain_refusal
+from quaestor_actors.adapters.keeper.admission import (
+    EtcdMemberAdmitter,
+    build_admission_key,
+    build_new_membership,
+    explain_refused_admission,
+)
 from quaestor_actors.adapters.keeper.hosts import LocalEtcd, NewMembership
 from quaestor_actors.adapters.keeper.peer_port import EtcdClusterView, fetch_members
 from quaestor_actors.core.etcd.exposure import parse_url
 from quaestor_actors.core.etcd.founding import (
     DataStatus,
-    DiskState,
+    EtcdDiskState,
     EtcdHost,
     HostReport,
-    NoReport,
+    MissingReportReason,
     build_founding_token,
     compute_member_id,
 )
-from quaestor_actors.core.etcd.membership import CannotJoinError, ListedMember
+from quaestor_actors.core.etcd.membership import CannotJoinError, ListedEtcdMember
 from quaestor_actors.core.etcd.upkeep import UpkeepRules
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import Delete, KeyValue, Put, StoreDeniedError, StoreError
@@ -42,13 +47,13 @@ HOSTS_KEY_PREFIX: Final = "quaestor/etcd/hosts/"
 The member id follows the prefix.
 """
 RESPONSE_TIMEOUT_S: Final = 1.0
-_TWO_MEMBERS: Final = 2
+_TWO_MEMBER_CLUSTER_SIZE: Final = 2
 
 
-class ClusterHosts:
+class ClusterEtcdHostsClient:
     """The keeper's client for the other hosts of a cluster, which queries their etcd servers.
 
-    It implements `OtherHosts`.
+    It implements `OtherHostsClient`.
     """
 
     def __init__(
@@ -78,31 +83,33 @@ class ClusterHosts:
         )
         self._clients_by_endpoint: dict[tuple[str, int], EtcdAdminClient] = {}
 
-    async def fetch_report(self, host: EtcdHost) -> HostReport | NoReport:
+    async def fetch_report(self, host: EtcdHost) -> HostReport | MissingReportReason:
         """Return the state of a host's etcd, or the reason why the host does not answer."""
         known = await fetch_members(host.url, self._local_etcd.tls)
         if not isinstance(known, EtcdClusterView):
-            return NoReport.LOST if known is NoReport.FOREIGN and not self._has_cookie else known
+            return MissingReportReason.LOST if known is MissingReportReason.FOREIGN and not self._has_cookie else known
         own, files = self._local_etcd.files.read_state(), self._local_etcd.files
-        if own.ticket:
-            self._record_own_membership(known, host, own.ticket)
+        if own.bootstrap_ticket:
+            self._record_own_membership(known, host, own.bootstrap_ticket)
         certain, named = await self._fetch_members_and_hosts(known, host)
 
-        def is_copied(member: ListedMember) -> bool:
+        def is_source_of_copied_data(member: ListedEtcdMember) -> bool:
             return member.member_id == own.member_id and self._local_etcd.belongs_to_other_host(member)
 
         has_served = any(each.client_urls for each in known.members)
-        founder = compute_member_id(self._local_etcd.this_host.url, build_founding_token(own.founders))
+        founder = compute_member_id(self._local_etcd.this_host.url, build_founding_token(own.founder_tickets))
         return HostReport(
-            disk=DiskState(
+            disk=EtcdDiskState(
                 status=DataStatus.MEMBER if has_served else DataStatus.FOUNDING,
-                founders=own.founders if any(each.member_id == founder for each in known.members) else {},
+                founder_tickets=own.founder_tickets if any(each.member_id == founder for each in known.members) else {},
                 cluster_id=known.cluster_id,
             ),
             hosts=frozenset(named),
-            members=None if certain is None else frozenset(m.member_id for m in certain if not is_copied(m)),
-            invited_tickets=frozenset(filter(None, [files.invitations.get(self._build_invitation_key(host))])),
-            lists_requester=files.was_listed_as_member,
+            members=None
+            if certain is None
+            else frozenset(m.member_id for m in certain if not is_source_of_copied_data(m)),
+            admitted_tickets=frozenset(filter(None, [files.admitted_tickets.get(self._build_own_admission_key(host))])),
+            is_requester_a_member=files.was_listed_as_member,
         )
 
     def _record_own_membership(self, known: EtcdClusterView, host: EtcdHost, ticket: str) -> None:
@@ -114,12 +121,12 @@ class ClusterHosts:
             return
         self._local_etcd.files.record_listed_as_member()
         # Two members have no majority without this one. The other one has every write, so the place is safe to take.
-        if len(known.members) == _TWO_MEMBERS and not own.name:
-            self._local_etcd.files.record_invitation(self._build_invitation_key(host), ticket)
+        if len(known.members) == _TWO_MEMBER_CLUSTER_SIZE and not own.name:
+            self._local_etcd.files.record_admitted_ticket(self._build_own_admission_key(host), ticket)
 
     async def _fetch_members_and_hosts(
         self, known: EtcdClusterView, host: EtcdHost
-    ) -> tuple[Sequence[ListedMember] | None, Mapping[str, str]]:
+    ) -> tuple[Sequence[ListedEtcdMember] | None, Mapping[str, str]]:
         """Fetch the member list of another host's etcd, and the hosts in that host's configuration.
 
         The member list is None if that etcd has no majority.
@@ -153,16 +160,16 @@ class ClusterHosts:
         if this.url not in urls and self._local_etcd.files.was_listed_as_member:
             urls = [this.url, *(each.host.url for each in known.members)]
         try:
-            return await Admitter(host, store, self._local_etcd, self).admit(this, ticket, urls)
+            return await EtcdMemberAdmitter(host, store, self._local_etcd, self).admit(this, ticket, urls)
         except StoreDeniedError as error:
             own = known.find_member(this.url)
             if own is not None and not own.name:
-                return build_membership(known.members, this)
+                return build_new_membership(known.members, this)
             remove = "" if own is None else f"etcdctl member remove {own.member_id}, then "
             remedy = f"as etcd's user root, run: {remove}etcdctl member add {this.address} --peer-urls={this.url}"
-            raise CannotJoinError(f"{explain_refusal(host, error)}; {remedy}") from error
+            raise CannotJoinError(f"{explain_refused_admission(host, error)}; {remedy}") from error
         except (StoreError, CannotJoinError) as error:
-            raise CannotJoinError(explain_refusal(host, error)) from error
+            raise CannotJoinError(explain_refused_admission(host, error)) from error
 
     async def defragment(self, host: EtcdHost, *, is_quiet: bool) -> bool | None:
         """Defragment a host's etcd database if needed, and return whether it then has free space.
@@ -181,8 +188,8 @@ class ClusterHosts:
             logging.getLogger("etcd").info("cannot defragment the etcd of %s: %s", host.address, error)
             return None
 
-    async def announce_hosts(self, own: ListedMember, members: Sequence[ListedMember]) -> Collection[str]:
-        """Publish this host's list of hosts, and delete the keys of members that have left. See `OtherHosts`."""
+    async def publish_host_list(self, own: ListedEtcdMember, members: Sequence[ListedEtcdMember]) -> Collection[str]:
+        """Publish this host's list of hosts, and delete the keys of members that have left. See `OtherHostsClient`."""
         if (store := self._get_client(own)) is None:
             return ()
         found = {
@@ -205,10 +212,10 @@ class ClusterHosts:
         for store in self._clients_by_endpoint.values():
             await store.close()
 
-    def _build_invitation_key(self, server: EtcdHost) -> str:
-        return build_invitation_key(self._local_etcd.this_host, server, self._local_etcd.this_host)
+    def _build_own_admission_key(self, server: EtcdHost) -> str:
+        return build_admission_key(self._local_etcd.this_host, server, self._local_etcd.this_host)
 
-    def _get_client(self, member: ListedMember) -> EtcdAdminClient | None:
+    def _get_client(self, member: ListedEtcdMember) -> EtcdAdminClient | None:
         """Return a cached or new client for an etcd member, or None if the member has never served."""
         url = next(filter(None, map(parse_url, member.client_urls)), None)
         if url is None:

@@ -8,15 +8,15 @@ from collections.abc import Mapping
 from itertools import count
 from pathlib import Path
 
-from quaestor_actors.adapters.etcd.first_start import has_lost_log, undo_unfinished_start
-from quaestor_actors.adapters.etcd.wal import has_had_leader, has_log, read_data_owner
-from quaestor_actors.adapters.machine.file_access import access_as
-from quaestor_actors.core.etcd.flags import STARTED_FILE
-from quaestor_actors.core.etcd.founding import DataStatus, DiskState
+from quaestor_actors.adapters.etcd.first_start import has_lost_write_ahead_log, undo_unfinished_start
+from quaestor_actors.adapters.etcd.wal import has_had_leader, has_write_ahead_log, read_data_owner
+from quaestor_actors.adapters.machine.file_access import access_files_as
+from quaestor_actors.core.etcd.flags import START_RECORD_FILE
+from quaestor_actors.core.etcd.founding import DataStatus, EtcdDiskState
 from quaestor_actors.util.atomic_file import write_atomically
 
-TICKET_BYTES = 16
-_UNTIL_NEXT_START = "until the next start"
+JOIN_TICKET_BYTES = 16
+_PLAIN_PORT_UNTIL_NEXT_START = "until the next start"
 
 
 class EtcdFiles:
@@ -38,24 +38,24 @@ class EtcdFiles:
             owner: the user and the group that etcd runs as; None: those of this process.
         """
         self.directory, self.etcd, self.wal_directory = directory, etcd, log
-        self.alone_file = directory / "alone"
+        self.sole_survivor_file = directory / "alone"
         """The file with which an operator declares that the other hosts have lost their data for good."""
         self._data_directory, self._owner = data, owner
         self._log_directory = log or etcd / "member" / "wal"
         self._database_file = etcd / "member" / "snap" / "db"
         self._ticket_file = data / "ticket"
         self._founders_file = data / "founders.json"
-        self._invitations_file = data / "invited.json"
-        self._damaged_file = data / "damaged"
-        self._crashes_file = data / "crashes"
-        self._plain_port_file = data / "plain-port"
-        self._listed_file = data / "listed"
+        self._admitted_tickets_file = data / "invited.json"
+        self._damage_flag_file = data / "damaged"
+        self._crash_count_file = data / "crashes"
+        self._plaintext_peer_port_file = data / "plain-port"
+        self._listed_as_member_file = data / "listed"
         self._wait_reason_file = directory / "waits"
-        self._started_file = directory / STARTED_FILE
+        self._start_id_file = directory / START_RECORD_FILE
 
     def prepare_for_start(self) -> None:
         """Prepare the directory for a start of etcd. Call this only while no etcd runs in it."""
-        with access_as(self._owner):
+        with access_files_as(self._owner):
             if self._database_file.exists():
                 undo_unfinished_start(self.etcd, self.wal_directory)
         self.create_directories()
@@ -65,11 +65,11 @@ class EtcdFiles:
 
         The directories are accessible only to their owner.
         """
-        with access_as(self._owner):
+        with access_files_as(self._owner):
             for each in (self.directory, self._data_directory):
                 each.mkdir(mode=0o700, parents=True, exist_ok=True)
-            if not has_log(self._log_directory) and not self._ticket_file.exists():
-                write_atomically(self._ticket_file, os.urandom(TICKET_BYTES).hex(), is_synced=True)
+            if not has_write_ahead_log(self._log_directory) and not self._ticket_file.exists():
+                write_atomically(self._ticket_file, os.urandom(JOIN_TICKET_BYTES).hex(), is_synced=True)
 
     @property
     def has_database_without_log(self) -> bool:
@@ -77,38 +77,42 @@ class EtcdFiles:
 
         A new member must not begin with such a database.
         """
-        with access_as(self._owner):
-            return has_lost_log(self.etcd, self.wal_directory)
+        with access_files_as(self._owner):
+            return has_lost_write_ahead_log(self.etcd, self.wal_directory)
 
-    def read_state(self) -> DiskState:
+    def read_state(self) -> EtcdDiskState:
         """Return the state of this host's etcd data on disk."""
         founders = json.loads(self._read_file(self._founders_file) or "{}")
-        with access_as(self._owner):
-            if not has_log(self._log_directory):
-                return DiskState(status=DataStatus.EMPTY, ticket=self._read_file(self._ticket_file), founders=founders)
+        with access_files_as(self._owner):
+            if not has_write_ahead_log(self._log_directory):
+                return EtcdDiskState(
+                    status=DataStatus.EMPTY,
+                    bootstrap_ticket=self._read_file(self._ticket_file),
+                    founder_tickets=founders,
+                )
             identity = read_data_owner(self._log_directory)
-            return DiskState(
+            return EtcdDiskState(
                 status=DataStatus.MEMBER if has_had_leader(self._log_directory) else DataStatus.FOUNDING,
-                founders=founders,
+                founder_tickets=founders,
                 member_id="" if identity is None else identity.member_id,
                 cluster_id="" if identity is None else identity.cluster_id,
-                is_sole_survivor=self.alone_file.exists(),
+                is_sole_survivor=self.sole_survivor_file.exists(),
                 directory=str(self._data_directory.absolute()),
             )
 
     def record_founders(self, founders: Mapping[str, str]) -> None:
         """Record the hosts with which this host founds an etcd cluster."""
-        self._write_or_remove(self._founders_file, json.dumps(dict(founders), sort_keys=True))
+        self._write_or_remove_file(self._founders_file, json.dumps(dict(founders), sort_keys=True))
 
     @property
-    def invitations(self) -> dict[str, str]:
+    def admitted_tickets(self) -> dict[str, str]:
         """The join tickets of the hosts that this host has added to etcd, each under a key for the host."""
-        found: dict[str, str] = json.loads(self._read_file(self._invitations_file) or "{}")
+        found: dict[str, str] = json.loads(self._read_file(self._admitted_tickets_file) or "{}")
         return found
 
-    def record_invitation(self, key: str, ticket: str) -> None:
+    def record_admitted_ticket(self, key: str, ticket: str) -> None:
         """Record the join ticket of a host that is about to be added to etcd."""
-        self._write_or_remove(self._invitations_file, json.dumps(self.invitations | {key: ticket}))
+        self._write_or_remove_file(self._admitted_tickets_file, json.dumps(self.admitted_tickets | {key: ticket}))
 
     @property
     def was_listed_as_member(self) -> bool:
@@ -116,38 +120,38 @@ class EtcdFiles:
 
         It then keeps that place.
         """
-        return bool(self._read_file(self._listed_file))
+        return bool(self._read_file(self._listed_as_member_file))
 
     def record_listed_as_member(self) -> None:
         """Record that this host is among the members of etcd."""
-        self._write_or_remove(self._listed_file, "yes")
+        self._write_or_remove_file(self._listed_as_member_file, "yes")
 
     @property
     def is_damaged(self) -> bool:
         """Whether this host's data was found to differ from that of the other hosts."""
-        with access_as(self._owner):
-            return self._damaged_file.exists()
+        with access_files_as(self._owner):
+            return self._damage_flag_file.exists()
 
     def record_damage(self) -> None:
         """Record that this host's data differs from that of the other hosts."""
-        self._write_or_remove(self._damaged_file, "yes")
+        self._write_or_remove_file(self._damage_flag_file, "yes")
 
     @property
-    def has_plain_port(self) -> bool:
+    def has_plaintext_peer_port(self) -> bool:
         """Whether etcd listens for the others without TLS, because it is not yet secured."""
-        return bool(self._read_file(self._plain_port_file))
+        return bool(self._read_file(self._plaintext_peer_port_file))
 
-    def record_plain_port(self, *, is_ending: bool) -> None:
+    def record_plaintext_peer_port(self, *, is_ending: bool) -> None:
         """Record that etcd listens for the other hosts without TLS.
 
         This applies from its next start on, or with `is_ending` only until then.
         """
-        self._write_or_remove(self._plain_port_file, _UNTIL_NEXT_START if is_ending else "yes")
+        self._write_or_remove_file(self._plaintext_peer_port_file, _PLAIN_PORT_UNTIL_NEXT_START if is_ending else "yes")
 
     def count_crashes(self, *, has_crashed: bool) -> int:
         """Record whether etcd's last run crashed, and return the number of crashes in a row with this data."""
-        crash_dots = self._read_file(self._crashes_file) + "." if has_crashed else ""
-        self._write_or_remove(self._crashes_file, crash_dots)
+        crash_dots = self._read_file(self._crash_count_file) + "." if has_crashed else ""
+        self._write_or_remove_file(self._crash_count_file, crash_dots)
         return len(crash_dots)
 
     def record_start(self, *, is_alone: bool) -> None:
@@ -156,39 +160,39 @@ class EtcdFiles:
         The file `sole_survivor_file` stays, because etcd may be killed before it drops the other members.
         """
         start = str(os.getpid())
-        self._write_or_remove(self.alone_file, start if is_alone else "")
-        if self._read_file(self._plain_port_file) == _UNTIL_NEXT_START:
-            self._write_or_remove(self._plain_port_file, "")
+        self._write_or_remove_file(self.sole_survivor_file, start if is_alone else "")
+        if self._read_file(self._plaintext_peer_port_file) == _PLAIN_PORT_UNTIL_NEXT_START:
+            self._write_or_remove_file(self._plaintext_peer_port_file, "")
         self.wait_reason = ""
-        self._write_or_remove(self._started_file, start)
+        self._write_or_remove_file(self._start_id_file, start)
 
     @property
-    def has_started_alone(self) -> bool:
+    def has_started_as_sole_survivor(self) -> bool:
         """Whether etcd was last started without the other hosts, because of `sole_survivor_file`.
 
         It is true only while that file still exists.
         """
-        return self._read_file(self.alone_file) == self.last_start_id != ""
+        return self._read_file(self.sole_survivor_file) == self.last_start_id != ""
 
     def record_serving(self) -> None:
         """Record that etcd serves.
 
-        The ticket is removed, because it must be useless if the data is lost. So is the file `alone_file`, once it has
-        had its effect.
+        The ticket is removed, because it must be useless if the data is lost. So is the file `sole_survivor_file`, once
+        it has had its effect.
         """
-        self._write_or_remove(self._ticket_file, "")
-        if self.has_started_alone:
-            self._write_or_remove(self.alone_file, "")
+        self._write_or_remove_file(self._ticket_file, "")
+        if self.has_started_as_sole_survivor:
+            self._write_or_remove_file(self.sole_survivor_file, "")
         self.wait_reason = ""
 
     @property
     def last_start_id(self) -> str:
         """A text that differs after each start of etcd."""
-        return self._read_file(self._started_file)
+        return self._read_file(self._start_id_file)
 
     def move_data_aside(self) -> Path:
         """Rename the data directory so that etcd starts without it, and return its new path."""
-        with access_as(self._owner):
+        with access_files_as(self._owner):
             # The log goes first, because with a log alone the host would pass for a member.
             for each in (
                 path for path in (self.wal_directory, self._data_directory) if path is not None and path.exists()
@@ -205,19 +209,19 @@ class EtcdFiles:
 
     @wait_reason.setter
     def wait_reason(self, reason: str) -> None:
-        self._write_or_remove(self._wait_reason_file, reason)
+        self._write_or_remove_file(self._wait_reason_file, reason)
 
     def _read_file(self, file: Path) -> str:
         """Return the content of a file, or an empty string if it cannot be read."""
         try:
-            with access_as(self._owner):
+            with access_files_as(self._owner):
                 return file.read_text(encoding="utf-8")
         except OSError:
             return ""
 
-    def _write_or_remove(self, file: Path, text: str) -> None:
+    def _write_or_remove_file(self, file: Path, text: str) -> None:
         """Write a text to a file, or remove the file if the text is empty."""
-        with access_as(self._owner):
+        with access_files_as(self._owner):
             if not text:
                 file.unlink(missing_ok=True)
             elif text != self._read_file(file):

@@ -14,21 +14,21 @@ from pathlib import Path
 
 from quaestor_actors.adapters.etcd.program import choose_etcd
 from quaestor_actors.adapters.keeper.cluster_etcd import parse_local_etcd, parse_upkeep_rules
-from quaestor_actors.adapters.keeper.cluster_hosts import ClusterHosts
+from quaestor_actors.adapters.keeper.cluster_hosts import ClusterEtcdHostsClient
 from quaestor_actors.adapters.keeper.hosts import LocalEtcd
 from quaestor_actors.adapters.keeper.program import execute_etcd
-from quaestor_actors.adapters.keeper.start import CheckVersion, EtcdStartPlan, prepare_start
+from quaestor_actors.adapters.keeper.start import EtcdStartPlan, EtcdVersionCheck, prepare_etcd_start
 from quaestor_actors.adapters.members.etcd_start import EtcdStartOptions, pop_start_options
 from quaestor_actors.adapters.records import store_file
-from quaestor_actors.adapters.records.runtime_directory import COOKIE_COPY_NAME
+from quaestor_actors.adapters.records.runtime_directory import COOKIE_COPY_FILE_NAME
 from quaestor_actors.core.etcd.choice import EtcdProgram
 from quaestor_actors.core.etcd.exposure import parse_url
 from quaestor_actors.core.etcd.flags import (
     convert_variable_to_flag,
-    has_cookie_tls,
     has_initial_state_override,
     parse_flags,
     strip_workaround_arguments,
+    uses_cookie_certificates,
 )
 from quaestor_actors.core.etcd.known_bugs import Version
 from quaestor_actors.core.spec import StoreSpec
@@ -52,7 +52,7 @@ def main(program: str, arguments: list[str]) -> None:
         os.setgroups(owner.groups)
     kept = parse_local_etcd(flags, directory=Path.cwd(), owner=None if owner is None else (owner.uid, owner.gid))
     kept.files.prepare_for_start()
-    spec = _prepare_client(kept, flags, options)
+    spec = _prepare_etcd_client_spec(kept, flags, options)
 
     def choose_program(joins: Version) -> EtcdProgram:
         named = None if options.is_program_found else program
@@ -65,7 +65,7 @@ def main(program: str, arguments: list[str]) -> None:
     if not has_initial_state_override(arguments):
         # Choosing a program runs programs, and writes into the data directory. Only etcd's own user may do that.
         start = asyncio.run(_prepare_etcd_start(kept, flags, spec, choose_program if owner is None else lambda _: None))
-    if kept.files.has_plain_port:
+    if kept.files.has_plaintext_peer_port:
         arguments.append(f"--listen-peer-urls={flags['listen-peer-urls'].replace('https:', 'http:')}")
     if owner is not None:
         os.environ.update(options.variables)
@@ -79,17 +79,17 @@ def main(program: str, arguments: list[str]) -> None:
     )
 
 
-def _prepare_client(kept: LocalEtcd, flags: Mapping[str, str], options: EtcdStartOptions) -> StoreSpec:
+def _prepare_etcd_client_spec(kept: LocalEtcd, flags: Mapping[str, str], options: EtcdStartOptions) -> StoreSpec:
     """Return the settings with which the cluster connects to its etcd.
 
     The certificates are written again if needed, because they may have been lost with the data.
     """
     cluster = store_file.read_stores(Path(options.directory)) if options.directory else None
-    if has_cookie_tls(flags) and cluster is not None:
+    if uses_cookie_certificates(flags) and cluster is not None:
         # Imported only where it is needed, as it delays the start.
         from quaestor_actors.adapters.keeper.certificates import write_certificates  # noqa: PLC0415
 
-        cookie_file = Path(options.directory, COOKIE_COPY_NAME) if cluster.has_other_hosts else None
+        cookie_file = Path(options.directory, COOKIE_COPY_FILE_NAME) if cluster.has_other_hosts else None
         write_certificates(kept.files.etcd, host_name=options.host_name, cookie_file=cookie_file)
     if cluster is None or not cluster.stores:
         return StoreSpec(endpoints=(), use_tls=flags["advertise-client-urls"].startswith("https:"))
@@ -97,15 +97,17 @@ def _prepare_client(kept: LocalEtcd, flags: Mapping[str, str], options: EtcdStar
 
 
 async def _prepare_etcd_start(
-    kept: LocalEtcd, flags: Mapping[str, str], spec: StoreSpec, check_version: CheckVersion
+    kept: LocalEtcd, flags: Mapping[str, str], spec: StoreSpec, check_version: EtcdVersionCheck
 ) -> EtcdStartPlan:
     url = parse_url(flags["listen-peer-urls"].partition(",")[0])
     if kept.other_hosts and url is not None:
         from quaestor_actors.adapters.keeper.waiting_port import serve_host_report  # noqa: PLC0415 - as above
 
         serve_host_report(url, kept)
-    others = ClusterHosts(kept, spec, parse_upkeep_rules(flags), environ=os.environ, has_cookie=has_cookie_tls(flags))
+    others = ClusterEtcdHostsClient(
+        kept, spec, parse_upkeep_rules(flags), environ=os.environ, has_cookie=uses_cookie_certificates(flags)
+    )
     try:
-        return await prepare_start(kept, others, check_version=check_version)
+        return await prepare_etcd_start(kept, others, check_version=check_version)
     finally:
         await others.close()

@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
 from quaestor_actors.adapters.keeper.data import EtcdFiles
-from quaestor_actors.adapters.keeper.peer_port import PeerTls
-from quaestor_actors.core.etcd.founding import EtcdHost, HostReport, NoReport
-from quaestor_actors.core.etcd.membership import ListedMember
+from quaestor_actors.adapters.keeper.peer_port import EtcdPeerTlsFiles
+from quaestor_actors.core.etcd.founding import EtcdHost, HostReport, MissingReportReason
+from quaestor_actors.core.etcd.membership import ListedEtcdMember
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -21,7 +21,7 @@ class LocalEtcd:
     hosts: tuple[EtcdHost, ...]
     """All hosts of the etcd, including this one."""
     files: EtcdFiles
-    tls: PeerTls
+    tls: EtcdPeerTlsFiles
 
     @property
     def addresses(self) -> frozenset[str]:
@@ -33,17 +33,17 @@ class LocalEtcd:
         """All hosts of the etcd except this one."""
         return tuple(each for each in self.hosts if each.address != self.this_host.address)
 
-    def find_host(self, member: ListedMember) -> EtcdHost:
+    def find_host(self, member: ListedEtcdMember) -> EtcdHost:
         """Return the configured host of an etcd member, or else one built from the member's own entry."""
-        listed = (each for each in self.hosts if member.is_at(each.url))
+        listed = (each for each in self.hosts if member.has_peer_url(each.url))
         return next(listed, member.host if member.name else EtcdHost(member.peer_urls[0], member.peer_urls[0]))
 
-    def belongs_to_other_host(self, member: ListedMember) -> bool:
+    def belongs_to_other_host(self, member: ListedEtcdMember) -> bool:
         """Return whether an etcd member is at the address of another configured host.
 
         If this host has that member's data, the data is a copy.
         """
-        return member.is_at(*(each.url for each in self.other_hosts))
+        return member.has_peer_url(*(each.url for each in self.other_hosts))
 
 
 class NewMembership(NamedTuple):
@@ -54,13 +54,13 @@ class NewMembership(NamedTuple):
     member_id: str
 
 
-class OtherHosts(Protocol):
+class OtherHostsClient(Protocol):
     """The keeper's client for the other hosts.
 
     Groups ask each other's peers daemons. Clusters ask each other's etcds, because they have no further port.
     """
 
-    async def fetch_report(self, host: EtcdHost) -> HostReport | NoReport:
+    async def fetch_report(self, host: EtcdHost) -> HostReport | MissingReportReason:
         """Return the state of a host's etcd, or the reason why the host does not answer."""
 
     async def admit(self, host: EtcdHost, ticket: str) -> NewMembership | None:
@@ -76,7 +76,7 @@ class OtherHosts(Protocol):
         The result is None if that is unknown.
         """
 
-    async def announce_hosts(self, own: ListedMember, members: Sequence[ListedMember]) -> Collection[str]:
+    async def publish_host_list(self, own: ListedEtcdMember, members: Sequence[ListedEtcdMember]) -> Collection[str]:
         """Publish this host's list of hosts, and return the ids of the members with a newer list.
 
         Raises:
@@ -84,12 +84,14 @@ class OtherHosts(Protocol):
         """
 
 
-async def fetch_host_reports(others: OtherHosts, hosts: Iterable[EtcdHost]) -> dict[str, HostReport | NoReport]:
+async def fetch_host_reports(
+    others: OtherHostsClient, hosts: Iterable[EtcdHost]
+) -> dict[str, HostReport | MissingReportReason]:
     """Fetch the state of each host's etcd, and return the reports by address."""
     asked = {host.address: host for host in hosts}
     return dict(zip(asked, await asyncio.gather(*map(others.fetch_report, asked.values())), strict=True))
 
 
-def is_serving(report: HostReport | NoReport) -> bool:
+def is_host_serving(report: HostReport | MissingReportReason) -> bool:
     """Return whether a host answers, and its etcd has a majority."""
     return isinstance(report, HostReport) and report.members is not None

@@ -30,10 +30,10 @@ class EtcdMaintainer:
 
     def __init__(self, store: EtcdAdminClient, rules: UpkeepRules) -> None:
         """Store the client for this host's server, and the server's limits."""
-        self.members: MembershipMaintainer | None = None
+        self.membership_maintainer: MembershipMaintainer | None = None
         """The maintainer of etcd's membership, or None if this will always be the only server."""
         self._store, self._rules = store, rules
-        self._upkeep: UpkeepState | None = None
+        self._upkeep_state: UpkeepState | None = None
         """The state of compaction and defragmentation, or None if this server is not etcd's leader."""
         self._status: EtcdStatus | None = None
         self._status_checked_event = asyncio.Event()
@@ -61,22 +61,26 @@ class EtcdMaintainer:
         except StoreError as error:
             self._log.debug("etcd does not tell its status: %s", error)
             self._status = None
-        if self._status is not None and self.members is not None and not self.members.is_own_server(self._status):
+        if (
+            self._status is not None
+            and self.membership_maintainer is not None
+            and not self.membership_maintainer.is_own_server(self._status)
+        ):
             # The cluster has adopted another etcd that had the port, such as the service of the distribution.
             self._status = None
         self._status_checked_event.set()
-        status, state, self._upkeep = self._status, self._upkeep, None
+        status, state, self._upkeep_state = self._status, self._upkeep_state, None
         if status is None or not status.has_leader:
             return UNHEALTHY_CHECK_INTERVAL_S
         if status.is_leader:
             with self._catch_and_log_errors("compact and defragment"):
                 return await self._run_leader_upkeep(state, status)
-        return upkeep.CHECK_INTERVAL_S
+        return upkeep.UPKEEP_CHECK_INTERVAL_S
 
     async def _run_leader_upkeep(self, state: UpkeepState | None, status: EtcdStatus) -> float:
         now = time.monotonic()
         if state is None:
-            compacted = await self._store.read_compacted_revision() if self._rules.is_attended else 0
+            compacted = await self._store.read_compacted_revision() if self._rules.is_saved_by_daemon else 0
             state = UpkeepState(
                 last_status=status,
                 compacted_revision=compacted,
@@ -84,23 +88,23 @@ class EtcdMaintainer:
                 next_defragment_at=now + upkeep.DEFRAGMENT_INTERVAL_S,
             )
         state, chores = upkeep.decide_upkeep(state, status, now, self._rules)
-        for revision in chores.compactions:
+        for revision in chores.compaction_revisions:
             await self._store.compact(revision)
             await asyncio.sleep(COMPACTION_DELAY_S)
-        self._upkeep = state
+        self._upkeep_state = state
         if chores.should_flush_log:
             self._flush_requested_event.set()
         if chores.should_defragment:
-            await self._defragment_all(status, is_quiet=chores.is_quiet)
+            await self._defragment_all_members(status, is_quiet=chores.is_quiet)
         return chores.next_check_delay_s
 
-    async def _defragment_all(self, status: EtcdStatus, *, is_quiet: bool) -> None:
+    async def _defragment_all_members(self, status: EtcdStatus, *, is_quiet: bool) -> None:
         """Defragment each member, this one last, and clear the space alarm if all then have free space."""
         free_space_results = []
-        if (members := self.members) is not None:
+        if (members := self.membership_maintainer) is not None:
             for host in members.local_etcd.other_hosts:
                 free_space_results.append(await members.other_hosts.defragment(host, is_quiet=is_quiet))
-                if free_space_results[-1] is None and not upkeep.may_skip_member(
+                if free_space_results[-1] is None and not upkeep.can_skip_defragmenting_member(
                     status, is_quiet=is_quiet, is_running=await members.is_running(host)
                 ):
                     return
@@ -112,9 +116,9 @@ class EtcdMaintainer:
     async def _check_members_forever(self) -> None:
         while await self._status_checked_event.wait():
             self._status_checked_event.clear()
-            if self.members is not None:
+            if self.membership_maintainer is not None:
                 with self._catch_and_log_errors("check the members of"):
-                    await self.members.check(self._status)
+                    await self.membership_maintainer.check(self._status)
             await asyncio.sleep(MIN_MEMBER_CHECK_INTERVAL_S)
 
     async def _flush_log_on_request(self) -> None:

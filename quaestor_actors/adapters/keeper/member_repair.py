@@ -9,23 +9,23 @@ from collections.abc import Callable, Mapping, Sequence
 from math import inf
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.adapters.keeper.hosts import LocalEtcd, OtherHosts, fetch_host_reports, is_serving
-from quaestor_actors.adapters.keeper.peer_port import EtcdClusterView, fetch_digest, fetch_members
-from quaestor_actors.core.etcd.damage import DataVerdict, judge_data
+from quaestor_actors.adapters.keeper.hosts import LocalEtcd, OtherHostsClient, fetch_host_reports, is_host_serving
+from quaestor_actors.adapters.keeper.peer_port import EtcdClusterView, fetch_data_digest, fetch_members
+from quaestor_actors.core.etcd.damage import DataVerdict, check_data_consistency
 from quaestor_actors.core.etcd.founding import (
     DataStatus,
     EtcdHost,
     HostReport,
-    NoReport,
+    MissingReportReason,
     StartupAction,
     decide_startup,
     explain_no_majority,
 )
 from quaestor_actors.core.etcd.membership import (
-    ListedMember,
+    ListedEtcdMember,
     find_unconfigured_member,
     is_next_to_enable_tls,
-    needs_plain_port,
+    needs_plaintext_peer_port,
     should_remove_member,
 )
 from quaestor_actors.core.etcd.upkeep import EtcdStatus
@@ -54,7 +54,7 @@ class MembershipMaintainer:
         self,
         local_etcd: LocalEtcd,
         store: EtcdAdminClient,
-        other_hosts: OtherHosts,
+        other_hosts: OtherHostsClient,
         *,
         restart: Callable[[str], None],
         report: Callable[[str], None],
@@ -71,7 +71,7 @@ class MembershipMaintainer:
         self.local_etcd, self.other_hosts = local_etcd, other_hosts
         self._report_problem = report
         self._last_problem: str | None = None
-        self.reports: Mapping[str, HostReport | NoReport] = {}
+        self.other_host_reports: Mapping[str, HostReport | MissingReportReason] = {}
         """The reports of the other hosts by address, while etcd runs but does not serve."""
         self._store, self._restart_etcd = store, restart
         self._member_id = ""
@@ -82,11 +82,11 @@ class MembershipMaintainer:
 
         The next three fields refer to that run.
         """
-        self._is_data_compared = False
+        self._has_compared_data = False
         self._next_member_check_at = self._next_restart_at = -inf
         self._log = logging.getLogger("etcd")
 
-    def update_hosts(self, local_etcd: LocalEtcd, other_hosts: OtherHosts) -> None:
+    def update_hosts(self, local_etcd: LocalEtcd, other_hosts: OtherHostsClient) -> None:
         """Replace the list of etcd's hosts and the client for the other hosts."""
         if local_etcd.hosts != self.local_etcd.hosts:
             self._next_member_check_at = -inf
@@ -108,7 +108,7 @@ class MembershipMaintainer:
         `status` is that of this host's etcd, or None if it does not answer.
         """
         if (start := self.local_etcd.files.last_start_id) != self._start_id:
-            self._start_id, self._is_data_compared, self._next_member_check_at, self._next_restart_at = (
+            self._start_id, self._has_compared_data, self._next_member_check_at, self._next_restart_at = (
                 start,
                 False,
                 -inf,
@@ -120,13 +120,13 @@ class MembershipMaintainer:
         self._update_problem("", {})
         if time.monotonic() >= self._next_member_check_at:
             self.local_etcd.files.record_serving()
-            if await self._correct_members(status):
+            if await self._reconcile_members(status):
                 self._next_member_check_at = time.monotonic() + MEMBER_CHECK_INTERVAL_S
-        if status.is_damaged or not self._is_data_compared:
+        if status.is_damaged or not self._has_compared_data:
             await self._compare_data_with_others(status)
 
-    def _update_problem(self, problem: str, reports: Mapping[str, HostReport | NoReport]) -> None:
-        self.reports = reports
+    def _update_problem(self, problem: str, reports: Mapping[str, HostReport | MissingReportReason]) -> None:
+        self.other_host_reports = reports
         if problem != self._last_problem:
             self._last_problem = problem
             self._report_problem(problem)
@@ -149,18 +149,18 @@ class MembershipMaintainer:
         voters = [local_etcd.find_host(each) for each in members if each.member_id != own.member_id]
         reports = await fetch_host_reports(self.other_hosts, (*local_etcd.other_hosts, *voters))
         of_voters = {each.address: reports[each.address] for each in (voters if members else local_etcd.other_hosts)}
-        alone_file = str(local_etcd.files.alone_file.absolute())
+        alone_file = str(local_etcd.files.sole_survivor_file.absolute())
         step = decide_startup(local_etcd.this_host.address, own, local_etcd.addresses, reports).action
         if step is StartupAction.MOVE_ASIDE:
             self._request_restart("its data belongs to no member of the others")
         elif step is StartupAction.CONTINUE_ALONE:
-            if not local_etcd.files.has_started_alone:
+            if not local_etcd.files.has_started_as_sole_survivor:
                 self._request_restart("an operator has declared the data of the other hosts lost")
-        elif not self._use_plain_port(
-            next((each for each in members if each.is_at(local_etcd.this_host.url)), None), members
+        elif not self._switch_to_plaintext_if_needed(
+            next((each for each in members if each.has_peer_url(local_etcd.this_host.url)), None), members
         ):
             # Hosts that are not secured yet do not answer by TLS.
-            is_known = not local_etcd.files.has_plain_port
+            is_known = not local_etcd.files.has_plaintext_peer_port
             problem = (
                 explain_no_majority(of_voters, configured_hosts=local_etcd.addresses, alone_file=alone_file)
                 if is_known
@@ -168,35 +168,35 @@ class MembershipMaintainer:
             )
             self._update_problem(problem, reports)
 
-    def _use_plain_port(self, own: ListedMember | None, members: Sequence[ListedMember]) -> bool:
+    def _switch_to_plaintext_if_needed(self, own: ListedEtcdMember | None, members: Sequence[ListedEtcdMember]) -> bool:
         """Restart etcd without peer TLS if the other hosts list it without TLS.
 
         Return whether that was needed.
         """
         if (
             own is None
-            or self.local_etcd.files.has_plain_port
-            or not needs_plain_port(own, members, self.local_etcd.this_host.url)
+            or self.local_etcd.files.has_plaintext_peer_port
+            or not needs_plaintext_peer_port(own, members, self.local_etcd.this_host.url)
         ):
             return False
-        self.local_etcd.files.record_plain_port(is_ending=False)
+        self.local_etcd.files.record_plaintext_peer_port(is_ending=False)
         self._request_restart("the others know it without TLS, until all hosts are secured")
         return True
 
-    async def _correct_members(self, status: EtcdStatus) -> bool:
+    async def _reconcile_members(self, status: EtcdStatus) -> bool:
         """Make the next change that aligns etcd's member list with the configured hosts.
 
         Return whether no change is needed.
         """
         local_etcd, members = self.local_etcd, await self._store.list_members()
         own = next((each for each in members if each.member_id == status.member_id), None)
-        if own is None or self._use_plain_port(own, members):
+        if own is None or self._switch_to_plaintext_if_needed(own, members):
             return False
         if local_etcd.belongs_to_other_host(own):
             local_etcd.files.record_damage()
             self._request_restart(f"its data is a copy of that of {own.peer_urls[0]}")
             return False
-        if local_etcd.files.has_plain_port:
+        if local_etcd.files.has_plaintext_peer_port:
             await self._switch_to_tls(own, members)
             return False
         if local_etcd.this_host.url not in own.peer_urls:
@@ -208,26 +208,28 @@ class MembershipMaintainer:
         }
         recent = (each for each, since in self._unstarted_since_by_id.items() if now < since + UNSTARTED_MEMBER_GRACE_S)
         # The list of such a member may be newer than that of this host.
-        stay = {own.member_id, *recent, *await self.other_hosts.announce_hosts(own, members)}
+        stay = {own.member_id, *recent, *await self.other_hosts.publish_host_list(own, members)}
         unnamed = find_unconfigured_member(members, [host.url for host in local_etcd.hosts], stay)
         if unnamed is not None:
-            await self._remove_if_unneeded(unnamed)
+            await self._remove_member_if_unneeded(unnamed)
         return unnamed is None
 
-    async def _switch_to_tls(self, own: ListedMember, members: Sequence[ListedMember]) -> None:
+    async def _switch_to_tls(self, own: ListedEtcdMember, members: Sequence[ListedEtcdMember]) -> None:
         local_etcd = self.local_etcd
         if local_etcd.this_host.url not in own.peer_urls:
             reports = await fetch_host_reports(
                 self.other_hosts, (each.host for each in members if each != own and each.name)
             )
-            serving = [each.member_id for each in members if is_serving(reports.get(each.name, NoReport.LOST))]
+            serving = [
+                each.member_id for each in members if is_host_serving(reports.get(each.name, MissingReportReason.LOST))
+            ]
             if not is_next_to_enable_tls(own, members, serving):
                 return
             await self._store.update_peer_url(own.member_id, local_etcd.this_host.url)
-        local_etcd.files.record_plain_port(is_ending=True)
+        local_etcd.files.record_plaintext_peer_port(is_ending=True)
         self._request_restart("it changes to TLS between the hosts")
 
-    async def _remove_if_unneeded(self, member: ListedMember) -> None:
+    async def _remove_member_if_unneeded(self, member: ListedEtcdMember) -> None:
         """Remove a member whose host is no longer configured, so that it does not count for the majority."""
         asked = (*self.local_etcd.other_hosts, member.host) if member.name else self.local_etcd.other_hosts
         if should_remove_member(member, self.local_etcd.addresses, await fetch_host_reports(self.other_hosts, asked)):
@@ -243,20 +245,20 @@ class MembershipMaintainer:
         """
         members = await self._store.list_members(is_linearizable=False)
         if len(members) == 1 and not status.is_damaged:
-            self._is_data_compared = True
+            self._has_compared_data = True
             return
         asked = await asyncio.gather(
-            *(fetch_digest(each.host.url, self.local_etcd.tls, status.revision) for each in members)
+            *(fetch_data_digest(each.host.url, self.local_etcd.tls, status.revision) for each in members)
         )
         found = dict(zip((each.member_id for each in members), asked, strict=True))
-        match judge_data(found.pop(status.member_id, None), [*found.values()]):
+        match check_data_consistency(found.pop(status.member_id, None), [*found.values()]):
             case DataVerdict.DISCARD_DATA:
                 self.local_etcd.files.record_damage()
                 self._request_restart("the data of this host is damaged, so it takes that of the others")
             case DataVerdict.CONTINUE:
-                self._is_data_compared = True
+                self._has_compared_data = True
                 if status.is_damaged:
                     self._log.warning("all hosts that answer have the same data again")
-                    await self._store.clear_damage_alarm()
+                    await self._store.clear_corruption_alarm()
             case DataVerdict.WAIT if status.is_damaged:
                 self._log.error("the data of the hosts differ, and etcd refuses all changes")

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple, NotRequired, TypedDict, cas
 from urllib.parse import urlsplit
 
 from quaestor_actors.core.etcd.damage import DataDigest
-from quaestor_actors.core.etcd.founding import HostReport, NoReport, from_document
+from quaestor_actors.core.etcd.founding import HostReport, MissingReportReason, parse_host_report
 from quaestor_actors.core.etcd.known_bugs import Version, parse_version
-from quaestor_actors.core.etcd.membership import ListedMember
+from quaestor_actors.core.etcd.membership import ListedEtcdMember
 
 if TYPE_CHECKING:
     import ssl
@@ -37,11 +37,11 @@ if TYPE_CHECKING:
 
 RESPONSE_TIMEOUT_S: Final = 2.0
 """The timeout of each socket operation of a request."""
-MEMBERS_PATH: Final = "/members"
+MEMBERS_URL_PATH: Final = "/members"
 _MAX_RESPONSE_BYTES: Final = 1_000_000
 
 
-class PeerTls(NamedTuple):
+class EtcdPeerTlsFiles(NamedTuple):
     """The TLS files with which the servers of an etcd authenticate each other.
 
     A field is None if there is no such file.
@@ -76,33 +76,33 @@ class EtcdClusterView(NamedTuple):
     """An etcd cluster as one of its servers knows it, which may be out of date."""
 
     cluster_id: str
-    members: tuple[ListedMember, ...]
+    members: tuple[ListedEtcdMember, ...]
 
-    def find_member(self, url: str) -> ListedMember | None:
+    def find_member(self, url: str) -> ListedEtcdMember | None:
         """Return the etcd member that has this peer URL, or None if there is none."""
-        return next((each for each in self.members if each.is_at(url)), None)
+        return next((each for each in self.members if each.has_peer_url(url)), None)
 
 
-async def fetch_members(url: str, tls: PeerTls) -> EtcdClusterView | HostReport | NoReport:
+async def fetch_members(url: str, tls: EtcdPeerTlsFiles) -> EtcdClusterView | HostReport | MissingReportReason:
     """Fetch the cluster id and the member list from an etcd server's peer port.
 
     While a cluster's etcd waits for its start, its keeper answers with a report instead.
     """
-    answer = await asyncio.to_thread(_get_json, url, MEMBERS_PATH, tls)
-    if isinstance(answer, NoReport):
+    answer = await asyncio.to_thread(_get_json, url, MEMBERS_URL_PATH, tls)
+    if isinstance(answer, MissingReportReason):
         return answer
     found, cluster_id = answer
     try:
         return (
-            from_document(found)
+            parse_host_report(found)
             if isinstance(found, dict)
             else EtcdClusterView(cluster_id, tuple(map(_parse_member, cast("list[_EtcdMemberJson]", found))))
         )
     except (ValueError, LookupError, TypeError):
-        return NoReport.LOST
+        return MissingReportReason.LOST
 
 
-async def fetch_version(url: str, tls: PeerTls) -> Version:
+async def fetch_cluster_version(url: str, tls: EtcdPeerTlsFiles) -> Version:
     """Fetch the version of an etcd server's cluster, or an empty tuple if it is unknown.
 
     The version of a cluster is that of its oldest member.
@@ -113,7 +113,7 @@ async def fetch_version(url: str, tls: PeerTls) -> Version:
     return ()
 
 
-async def fetch_digest(url: str, tls: PeerTls, revision: int) -> DataDigest | None:
+async def fetch_data_digest(url: str, tls: EtcdPeerTlsFiles, revision: int) -> DataDigest | None:
     """Fetch the hash of an etcd server's data at a revision.
 
     Return None if the server does not answer, or does not have the revision.
@@ -124,7 +124,9 @@ async def fetch_digest(url: str, tls: PeerTls, revision: int) -> DataDigest | No
     return None
 
 
-def _get_json(url: str, path: str, tls: PeerTls, body: str | None = None) -> tuple[Json, str] | NoReport:
+def _get_json(
+    url: str, path: str, tls: EtcdPeerTlsFiles, body: str | None = None
+) -> tuple[Json, str] | MissingReportReason:
     """Send a GET request to etcd's peer port, and return the JSON body and the cluster id header."""
     import ssl  # noqa: PLC0415 - as above
     from http.client import HTTPConnection, HTTPException, HTTPSConnection  # noqa: PLC0415
@@ -140,13 +142,13 @@ def _get_json(url: str, path: str, tls: PeerTls, body: str | None = None) -> tup
             answer = connection.getresponse()
             return json.loads(answer.read(_MAX_RESPONSE_BYTES)), answer.headers["X-Etcd-Cluster-ID"] or ""
     except ssl.SSLCertVerificationError:
-        return NoReport.FOREIGN
+        return MissingReportReason.FOREIGN
     except (OSError, HTTPException, ValueError):
-        return NoReport.LOST
+        return MissingReportReason.LOST
 
 
-def _parse_member(member: _EtcdMemberJson) -> ListedMember:
-    return ListedMember(
+def _parse_member(member: _EtcdMemberJson) -> ListedEtcdMember:
+    return ListedEtcdMember(
         member_id=f"{member['id']:x}",
         name=member.get("name", ""),
         peer_urls=tuple(member["peerURLs"]),

@@ -9,9 +9,9 @@ from typing import Final, NoReturn
 from quaestor_actors.adapters.etcd.sockets import remove_dead_sockets
 from quaestor_actors.core.etcd.flags import convert_variable_to_flag, parse_flags
 from quaestor_actors.core.etcd.known_bugs import Version, list_workaround_arguments
-from quaestor_actors.core.etcd.upkeep import SNAPSHOT_ENTRIES
+from quaestor_actors.core.etcd.upkeep import LOG_ENTRIES_PER_SNAPSHOT
 
-DEFAULT_VARIABLES: Final = {"ETCD_SNAPSHOT_COUNT": str(SNAPSHOT_ENTRIES), "ETCD_LOGGER": "zap"}
+DEFAULT_ETCD_VARIABLES: Final = {"ETCD_SNAPSHOT_COUNT": str(LOG_ENTRIES_PER_SNAPSHOT), "ETCD_LOGGER": "zap"}
 """The settings of every etcd, as environment variables.
 
 An etcd does not start with an argument that it does not know, but only logs an unknown variable. 3.4 has another log
@@ -53,7 +53,7 @@ def execute_etcd(
     """
     given = parse_flags(arguments).keys() | set(filter(None, map(convert_variable_to_flag, environment)))
     has_own_checks = any("corrupt-check" in flag for flag in given)
-    settings = DEFAULT_VARIABLES | (
+    settings = DEFAULT_ETCD_VARIABLES | (
         (CORRUPTION_CHECKS_SINCE_3_6 if version >= ETCD_3_6 else CORRUPTION_CHECKS_BEFORE_3_6)
         if checks_corruption and not has_own_checks
         else {}

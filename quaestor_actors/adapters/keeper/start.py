@@ -10,25 +10,25 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from quaestor_actors.adapters.etcd.first_start import LOST_LOG_REASON
-from quaestor_actors.adapters.keeper.hosts import LocalEtcd, NewMembership, OtherHosts, fetch_host_reports
-from quaestor_actors.adapters.keeper.peer_port import fetch_version
-from quaestor_actors.core.etcd.choice import NoEtcdError
+from quaestor_actors.adapters.keeper.hosts import LocalEtcd, NewMembership, OtherHostsClient, fetch_host_reports
+from quaestor_actors.adapters.keeper.peer_port import fetch_cluster_version
+from quaestor_actors.core.etcd.choice import NoSuitableEtcdError
 from quaestor_actors.core.etcd.founding import HostReport, StartupAction, build_founding_token, decide_startup
 from quaestor_actors.core.etcd.known_bugs import Version
 from quaestor_actors.core.etcd.last_run import parse_last_run
 from quaestor_actors.core.etcd.membership import CannotJoinError
 from quaestor_actors.errors import OperationError
 
-RETRY_DELAY_S: Final = 0.2
+STARTUP_RETRY_DELAY_S: Final = 0.2
 FORCE_NEW_CLUSTER_ARGUMENTS: Final = ("--force-new-cluster",)
-START_MESSAGE: Final = "starts etcd"
+ETCD_START_LOG_LINE: Final = "starts etcd"
 OUTPUT_TAIL_BYTES: Final = 500_000
 _STDERR_PATH: Final = Path("/proc/self/fd/2")
 
-CheckVersion = Callable[[Version], object]
+EtcdVersionCheck = Callable[[Version], object]
 """A function that checks whether an etcd program of this machine can join a cluster's version.
 
-It raises `NoEtcdError` if none may join.
+It raises `NoSuitableEtcdError` if none may join.
 """
 
 
@@ -43,7 +43,9 @@ class EtcdStartPlan(NamedTuple):
     """Whether etcd compares its data with that of the others. If they differ at its start, it exits."""
 
 
-async def prepare_start(local_etcd: LocalEtcd, others: OtherHosts, *, check_version: CheckVersion) -> EtcdStartPlan:
+async def prepare_etcd_start(
+    local_etcd: LocalEtcd, others: OtherHostsClient, *, check_version: EtcdVersionCheck
+) -> EtcdStartPlan:
     """Wait until etcd can start, and return the arguments and options for its start.
 
     Stderr must hold the output of etcd's previous start.
@@ -57,10 +59,10 @@ async def prepare_start(local_etcd: LocalEtcd, others: OtherHosts, *, check_vers
         OperationError: the data cannot be used, and no other host has it.
         OSError: the data directory cannot be written.
     """
-    last = parse_last_run(_read_last_output())
-    is_damaged = last.is_damaged(local_etcd.files.count_crashes(has_crashed=last.has_crashed))
+    last = parse_last_run(_read_previous_run_output())
+    is_damaged = last.has_damaged_data(local_etcd.files.count_crashes(has_crashed=last.has_crashed))
     # The data is moved aside only while the others serve without it.
-    is_void = is_damaged or local_etcd.files.is_damaged or last.is_outvoted(len(local_etcd.hosts))
+    is_void = is_damaged or local_etcd.files.is_damaged or last.differs_from_majority(len(local_etcd.hosts))
     if local_etcd.files.has_database_without_log:
         if not local_etcd.other_hosts:
             raise OperationError(f"{LOST_LOG_REASON}; {_format_restore_advice(local_etcd)}")
@@ -75,7 +77,7 @@ async def prepare_start(local_etcd: LocalEtcd, others: OtherHosts, *, check_vers
         local_etcd.files.wait_reason = (
             f"etcd crashes at its start, probably because its data is damaged; {_format_restore_advice(local_etcd)}"
         )
-    log_to_etcd_output(START_MESSAGE)
+    log_to_etcd_output(ETCD_START_LOG_LINE)
     # If it is another member's data that differs, the check would make this etcd exit again.
     return start._replace(checks_corruption=bool(local_etcd.other_hosts) and not last.differing_members)
 
@@ -87,7 +89,7 @@ def _format_restore_advice(local_etcd: LocalEtcd) -> str:
 
 
 async def _create_or_join_cluster(
-    local_etcd: LocalEtcd, others: OtherHosts, check_version: CheckVersion, *, is_void: bool
+    local_etcd: LocalEtcd, others: OtherHostsClient, check_version: EtcdVersionCheck, *, is_void: bool
 ) -> EtcdStartPlan:
     files = local_etcd.files
     while True:
@@ -103,47 +105,57 @@ async def _create_or_join_cluster(
                 )
                 return EtcdStartPlan(FORCE_NEW_CLUSTER_ARGUMENTS)
             case StartupAction.CONTINUE | StartupAction.FOUND:
-                if next_.founders:
-                    files.record_founders(next_.founders)
+                if next_.founder_tickets:
+                    files.record_founders(next_.founder_tickets)
                 everybody = ",".join(f"{each.address}={each.url}" for each in local_etcd.hosts)
-                token = f"--initial-cluster-token={build_founding_token(next_.founders)}"
+                token = f"--initial-cluster-token={build_founding_token(next_.founder_tickets)}"
                 return EtcdStartPlan((f"--initial-cluster={everybody}", "--initial-cluster-state=new", token))
             case StartupAction.RECORD_FOUNDERS:
-                files.record_founders(next_.founders)
-                await _report_and_wait(local_etcd, "founds etcd together with the other hosts")
+                files.record_founders(next_.founder_tickets)
+                await _log_wait_reason_and_sleep(local_etcd, "founds etcd together with the other hosts")
             case StartupAction.MOVE_ASIDE:
                 log_to_etcd_output(f"starts again as a new member; its previous data is in {files.move_data_aside()}")
                 is_void = False
             case StartupAction.WAIT:
-                await _report_and_wait(local_etcd, next_.wait_reason)
+                await _log_wait_reason_and_sleep(local_etcd, next_.wait_reason)
             case StartupAction.ASK_TO_JOIN:
                 try:
-                    return await _join_cluster(local_etcd, others, next_.hosts_to_ask, own.ticket, check_version)
-                except (CannotJoinError, NoEtcdError) as error:
-                    await _report_and_wait(local_etcd, str(error))
+                    return await _join_cluster(
+                        local_etcd, others, next_.hosts_to_ask, own.bootstrap_ticket, check_version
+                    )
+                except (CannotJoinError, NoSuitableEtcdError) as error:
+                    await _log_wait_reason_and_sleep(local_etcd, str(error))
 
 
 async def _join_cluster(
-    local_etcd: LocalEtcd, others: OtherHosts, addresses_to_ask: Iterable[str], ticket: str, check_version: CheckVersion
+    local_etcd: LocalEtcd,
+    others: OtherHostsClient,
+    addresses_to_ask: Iterable[str],
+    ticket: str,
+    check_version: EtcdVersionCheck,
 ) -> EtcdStartPlan:
     """Ask one of the other hosts to admit this host as a member.
 
     Raises:
         CannotJoinError: no host has admitted it.
-        NoEtcdError: no etcd of this machine may join them.
+        NoSuitableEtcdError: no etcd of this machine may join them.
     """
     for host in (each for each in local_etcd.other_hosts if each.address in addresses_to_ask):
-        if version := await fetch_version(host.url, local_etcd.tls):
+        if version := await fetch_cluster_version(host.url, local_etcd.tls):
             check_version(version)
         if (admitted := await others.admit(host, ticket)) is not None:
-            await _require_all_know_member(local_etcd, others, admitted)
+            await _require_all_hosts_list_member(local_etcd, others, admitted)
             local_etcd.files.record_founders({})
             arguments = f"--initial-cluster={admitted.initial_cluster}", "--initial-cluster-state=existing"
-            return EtcdStartPlan(arguments, cluster_version=version or await fetch_version(host.url, local_etcd.tls))
+            return EtcdStartPlan(
+                arguments, cluster_version=version or await fetch_cluster_version(host.url, local_etcd.tls)
+            )
     raise CannotJoinError("no host answers")
 
 
-async def _require_all_know_member(local_etcd: LocalEtcd, others: OtherHosts, admitted: NewMembership) -> None:
+async def _require_all_hosts_list_member(
+    local_etcd: LocalEtcd, others: OtherHostsClient, admitted: NewMembership
+) -> None:
     """Raise `CannotJoinError` unless all serving hosts already list the newly added etcd member.
 
     A host that lags would give etcd the previous member's id.
@@ -153,20 +165,20 @@ async def _require_all_know_member(local_etcd: LocalEtcd, others: OtherHosts, ad
             raise CannotJoinError("not all hosts know this one yet")
 
 
-async def _report_and_wait(local_etcd: LocalEtcd, reason: str) -> None:
+async def _log_wait_reason_and_sleep(local_etcd: LocalEtcd, reason: str) -> None:
     if local_etcd.files.wait_reason != reason:
         log_to_etcd_output(reason)
         local_etcd.files.wait_reason = reason
-    await asyncio.sleep(RETRY_DELAY_S)
+    await asyncio.sleep(STARTUP_RETRY_DELAY_S)
 
 
-def _read_last_output() -> str:
+def _read_previous_run_output() -> str:
     """Return the end of what etcd has written since its previous start."""
     if not _STDERR_PATH.is_file():
         return ""
     with _STDERR_PATH.open("rb") as stream:
         stream.seek(max(0, _STDERR_PATH.stat().st_size - OUTPUT_TAIL_BYTES))
-        return stream.read().decode(errors="replace").rpartition(f"quaestor: {START_MESSAGE}")[2]
+        return stream.read().decode(errors="replace").rpartition(f"quaestor: {ETCD_START_LOG_LINE}")[2]
 
 
 def log_to_etcd_output(text: str) -> None:

@@ -11,9 +11,9 @@ from http.server import BaseHTTPRequestHandler
 from typing import Any
 
 from quaestor_actors.adapters.keeper.hosts import LocalEtcd
-from quaestor_actors.adapters.keeper.peer_port import MEMBERS_PATH, RESPONSE_TIMEOUT_S
+from quaestor_actors.adapters.keeper.peer_port import MEMBERS_URL_PATH, RESPONSE_TIMEOUT_S
 from quaestor_actors.core.etcd.exposure import EtcdUrl
-from quaestor_actors.core.etcd.founding import HostReport, to_document
+from quaestor_actors.core.etcd.founding import HostReport, serialize_host_report
 
 MAX_CONNECTIONS = 32
 
@@ -34,7 +34,7 @@ def serve_host_report(url: EtcdUrl, local_etcd: LocalEtcd) -> None:
     class HostReportHandler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             report = HostReport(disk=local_etcd.files.read_state(), hosts=local_etcd.addresses)
-            body = json.dumps(to_document(report)).encode() if self.path == MEMBERS_PATH else b""
+            body = json.dumps(serialize_host_report(report)).encode() if self.path == MEMBERS_URL_PATH else b""
             # The etcds of other hosts ask here, too. They try again after this status, and would end after some others.
             self.send_response(HTTPStatus.SERVICE_UNAVAILABLE)
             self.end_headers()

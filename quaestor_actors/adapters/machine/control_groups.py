@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
 from quaestor_actors.adapters.machine import proc_stat
-from quaestor_actors.core.member.limits import LAUNCHER_GROUP
+from quaestor_actors.core.member.limits import LAUNCHER_CGROUP_NAME
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -17,7 +17,7 @@ class CgroupMount:
     """A place at which cgroup v2 is mounted."""
 
     directory: Path
-    group: PurePosixPath
+    root_cgroup: PurePosixPath
     """The cgroup at the root of the mount. In a container it need not be the root cgroup."""
     is_read_only: bool
 
@@ -32,7 +32,7 @@ def parse_cgroup_mount(mountinfo: str) -> CgroupMount | None:
             # A later mount at the same directory hides the earlier one.
             is_read_only = "ro" in options.split(",")
             mounts[directory] = CgroupMount(
-                directory=Path(directory), group=PurePosixPath(group), is_read_only=is_read_only
+                directory=Path(directory), root_cgroup=PurePosixPath(group), is_read_only=is_read_only
             )
     return next(iter(mounts.values()), None)
 
@@ -47,7 +47,7 @@ def find_cgroup_mount(pid: int) -> CgroupMount | None:
 
 
 @functools.cache
-def _find_own_mount() -> CgroupMount | None:
+def _find_own_cgroup_mount() -> CgroupMount | None:
     return find_cgroup_mount(os.getpid())
 
 
@@ -58,7 +58,7 @@ def _read_proc_file(pid: int, name: str) -> str:
         return ""
 
 
-def _read_groups_by_controller(pid: int) -> dict[str, str]:
+def _read_cgroups_by_controller(pid: int) -> dict[str, str]:
     """Return the cgroup paths of a process, keyed by the controllers of each hierarchy.
 
     The key for cgroup v2 is empty.
@@ -69,7 +69,9 @@ def _read_groups_by_controller(pid: int) -> dict[str, str]:
 
 def list_v1_controllers(pid: int) -> frozenset[str]:
     """Return the controllers that are bound to cgroup v1, and so are missing in cgroup v2."""
-    return frozenset(name for controllers in _read_groups_by_controller(pid) for name in controllers.split(",") if name)
+    return frozenset(
+        name for controllers in _read_cgroups_by_controller(pid) for name in controllers.split(",") if name
+    )
 
 
 def find_process_cgroup(pid: int) -> Path | None:
@@ -77,10 +79,10 @@ def find_process_cgroup(pid: int) -> Path | None:
 
     It is unknown if the process has ended, or no mount shows its cgroup.
     """
-    mount, group = _find_own_mount(), PurePosixPath(_read_groups_by_controller(pid).get("", ""))
-    if mount is None or not group.is_relative_to(mount.group) or ".." in group.parts:
+    mount, group = _find_own_cgroup_mount(), PurePosixPath(_read_cgroups_by_controller(pid).get("", ""))
+    if mount is None or not group.is_relative_to(mount.root_cgroup) or ".." in group.parts:
         return None
-    return mount.directory / group.relative_to(mount.group)
+    return mount.directory / group.relative_to(mount.root_cgroup)
 
 
 def find_base_cgroup(pid: int) -> Path | None:
@@ -89,10 +91,10 @@ def find_base_cgroup(pid: int) -> Path | None:
     The launcher and the actors create their cgroups under it.
     """
     group = find_process_cgroup(pid)
-    return group.parent if group is not None and group.name == LAUNCHER_GROUP else group
+    return group.parent if group is not None and group.name == LAUNCHER_CGROUP_NAME else group
 
 
-def read_words(file: Path) -> list[str]:
+def read_control_file_words(file: Path) -> list[str]:
     """Return the words in a cgroup's control file, or an empty list if the file is gone.
 
     The file vanishes with its cgroup or its controller.

@@ -24,12 +24,12 @@ def find_write_error(directory: Path) -> str:
     The test file has no name, so no other program sees it.
     """
     try:
-        return bounded.read_with_timeout(directory, _try_to_write, directory)
+        return bounded.read_with_timeout(directory, _try_test_write, directory)
     except UnresponsiveError as error:
         return str(error)
 
 
-def _try_to_write(directory: Path) -> str:
+def _try_test_write(directory: Path) -> str:
     try:
         test_fd = os.open(directory, os.O_TMPFILE | os.O_WRONLY | os.O_CLOEXEC, 0o600)
         try:
@@ -50,12 +50,12 @@ def is_blocked_by_disk(directory: Path) -> bool:
     That is so if the directory does not answer, or is missing and a disk error prevents creating it.
     """
     try:
-        return bounded.read_with_timeout(directory, _is_creation_blocked, directory)
+        return bounded.read_with_timeout(directory, _is_mkdir_blocked_by_disk, directory)
     except UnresponsiveError:
         return True
 
 
-def _is_creation_blocked(directory: Path) -> bool:
+def _is_mkdir_blocked_by_disk(directory: Path) -> bool:
     parent = next(each for each in directory.absolute().parents if each.is_dir())
     return not directory.is_dir() and bool(find_disk_error(parent))
 

@@ -57,14 +57,14 @@ class FileChangeDetector:
             own, found = self._reported_state[0], self._read_state()[1]
             self._reported_state = own, frozenset(each for each in found if each[-1] < read_at_ns)
 
-    def forget_changes(self) -> None:
+    def reset_baseline(self) -> None:
         """Record the current state of the files, so that only later changes are reported.
 
         Call this before you read the files.
         """
         self._reported_state = self._last_state = self._read_state()
 
-    def count_as_changed(self) -> None:
+    def mark_files_changed(self) -> None:
         """Make `has_changed` report the files once, as if they had just been created."""
         self._reported_state = (), frozenset()
 
@@ -92,13 +92,13 @@ class FileChangeDetector:
         for pattern in patterns:
             with suppress(UnresponsiveError):
                 matches[pattern] = bounded.read_with_timeout(
-                    paths.describe_glob_subject(pattern), _find_matches, pattern
+                    paths.describe_glob_subject(pattern), _stat_glob_matches, pattern
                 )
         self._matches_by_pattern = matches
         return tuple(map(read_file_signature, self._paths)), frozenset(chain.from_iterable(matches.values()))
 
 
-def _find_matches(pattern: str) -> tuple[GlobMatch, ...]:
+def _stat_glob_matches(pattern: str) -> tuple[GlobMatch, ...]:
     matches = []
     for name in glob.iglob(pattern):  # noqa: PTH207 - absolute patterns
         # Reading it will report the reason.

@@ -21,7 +21,7 @@ class HostUsage:
 
     cpu_s: float
     """The total seconds for which all CPUs have been busy since the machine was booted."""
-    cpus: int
+    cpu_count: int
     memory_bytes: int
     available_bytes: int
     """The bytes of memory that programs can still get without swapping."""
@@ -37,7 +37,7 @@ def measure_host_usage() -> HostUsage:
     memory = {words[0]: int(words[1]) * _KILOBYTE for words in lines if len(words) > 1}
     return HostUsage(
         cpu_s=(sum(ticks) - sum(ticks[_IDLE_FIELDS])) / _TICKS_PER_S,
-        cpus=os.cpu_count() or 1,
+        cpu_count=os.cpu_count() or 1,
         memory_bytes=memory[b"MemTotal:"],
         available_bytes=memory[b"MemAvailable:"],
     )

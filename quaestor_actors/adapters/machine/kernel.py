@@ -20,21 +20,21 @@ from quaestor_actors.adapters.machine.timer import Timer
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import system_calls
 
-OLDEST_LINUX = "5.4"
+MIN_LINUX_VERSION = "5.4"
 """The oldest supported Linux: the first with waitid(2) for a pidfd.
 
 The calls are tested, not the version, because distributions backport them to older kernels.
 """
-REQUIREMENT_TEXT = (
-    f"quaestor needs Linux {OLDEST_LINUX} or later, and no filter of system calls (seccomp) that forbids it"
+KERNEL_REQUIREMENT_TEXT = (
+    f"quaestor needs Linux {MIN_LINUX_VERSION} or later, and no filter of system calls (seccomp) that forbids it"
 )
 
-_REQUIRED_CALLS: dict[str, Callable[[], object]] = {
+_REQUIRED_SYSTEM_CALLS: dict[str, Callable[[], object]] = {
     # This comes first, so that a call that kills the child leaves no core file.
     "prlimit64": lambda: resource.setrlimit(resource.RLIMIT_CORE, (0, 0)),
     "pidfd_open": lambda: system_calls.pidfd_open(os.getpid()),
     "pidfd_send_signal": lambda: system_calls.pidfd_send_signal(system_calls.pidfd_open(os.getpid()), 0),
-    "waitid with P_PIDFD": lambda: system_calls.require_child(system_calls.pidfd_open(os.getpid())),
+    "waitid with P_PIDFD": lambda: system_calls.require_child_process(system_calls.pidfd_open(os.getpid())),
     "memfd_create": lambda: system_calls.memfd_create("trial"),
     "timerfd_create": Timer,
     "timerfd_settime": lambda: Timer().set(None),
@@ -47,7 +47,7 @@ _REQUIRED_CALLS: dict[str, Callable[[], object]] = {
     "close_range": lambda: os.closerange(1 << 20, (1 << 20) + 2),
     "inotify_init1": lambda: ctypes.CDLL(None).inotify_init1(0),
 }
-_OPTIONAL_CALLS = frozenset({"close_range", "inotify_init1"})
+_OPTIONAL_SYSTEM_CALLS = frozenset({"close_range", "inotify_init1"})
 """The system calls that may fail, as long as they do not kill the process."""
 _HARMLESS_ERRNOS = frozenset({errno.ECHILD, errno.ENOENT, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN})
 """The error numbers that do not mean that a system call is forbidden.
@@ -62,12 +62,12 @@ def require_system_calls(*, optional: frozenset[str] = frozenset()) -> None:
     Raises:
         OperationError: a call is refused.
     """
-    if (refusal := find_refused_call(optional)) is not None:
-        raise OperationError(f"{refusal}: {REQUIREMENT_TEXT}")
+    if (refusal := find_refused_system_call(optional)) is not None:
+        raise OperationError(f"{refusal}: {KERNEL_REQUIREMENT_TEXT}")
 
 
 @cache
-def find_refused_call(optional: frozenset[str] = frozenset()) -> str | None:
+def find_refused_system_call(optional: frozenset[str] = frozenset()) -> str | None:
     """Return a message that names a required system call that is refused, or None if none is.
 
     The result is also None if no process can be started now to try the calls.
@@ -80,7 +80,7 @@ def find_refused_call(optional: frozenset[str] = frozenset()) -> str | None:
         try:
             if (child := os.fork()) == 0:
                 try:
-                    _try_calls(writing, optional | _OPTIONAL_CALLS)
+                    _try_system_calls(writing, optional | _OPTIONAL_SYSTEM_CALLS)
                 finally:
                     os._exit(0)
         except OSError:
@@ -94,12 +94,12 @@ def find_refused_call(optional: frozenset[str] = frozenset()) -> str | None:
     return f"this machine (Linux {os.uname().release}) {lines[-1]}" if lines and lines[-1] else None
 
 
-def _try_calls(pipe: int, optional: Container[str]) -> None:
+def _try_system_calls(pipe: int, optional: Container[str]) -> None:
     """Try each required system call, and write the outcome to a pipe.
 
     Whenever this process ends, the last line in the pipe says why. That line is empty if all went well.
     """
-    for name, call in _REQUIRED_CALLS.items():
+    for name, call in _REQUIRED_SYSTEM_CALLS.items():
         os.write(pipe, f"kills a process that makes the system call {name}\n".encode())
         try:
             call()

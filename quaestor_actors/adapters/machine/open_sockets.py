@@ -24,7 +24,7 @@ def find_open_sockets(process: ProcessId, inodes: AbstractSet[int]) -> AbstractS
         return frozenset()
     denied: PermissionError | None = None
     found: set[int] = set()
-    for pid in _iter_family_pids(process.pid):
+    for pid in _iter_session_and_descendants(process.pid):
         try:
             found |= inodes & _list_socket_inodes(pid)
         except PermissionError as error:
@@ -52,7 +52,7 @@ def _list_socket_inodes(pid: int) -> set[int]:
     return found
 
 
-def _iter_family_pids(leader: int) -> Iterator[int]:
+def _iter_session_and_descendants(leader: int) -> Iterator[int]:
     """Yield a process, then the others of its session, and the descendants of all of them."""
     yield leader
     others = {

@@ -38,7 +38,7 @@ def read_start_ticks(pid: int) -> int | None:
     return None if is_thread or fields[0] in {b"Z", b"X"} else int(fields[19])
 
 
-def read_state_and_start(pid: int) -> tuple[bytes, int]:
+def read_state_and_start_ticks(pid: int) -> tuple[bytes, int]:
     """Return the state and start time of a process, also of a zombie.
 
     Raises:

@@ -19,9 +19,9 @@ from quaestor_actors.adapters.machine import proc_stat
 POPEN_BLOCKS_THREADS: Final = sys.version_info < (3, 11, 5)
 """Whether `subprocess.Popen` without a `preexec_fn` blocks all threads; see gh-104372 of CPython."""
 
-_SET_SIGNALS_TO_DEFAULT: Final = 0x04
-_SET_SESSION: Final = 0x80
-_OPAQUE_STRUCT: Final = ctypes.c_uint64 * 128
+_POSIX_SPAWN_SETSIGDEF: Final = 0x04
+_POSIX_SPAWN_SETSID: Final = 0x80
+_SPAWN_STRUCT_BUFFER: Final = ctypes.c_uint64 * 128
 """A buffer type that is larger than the structures of posix_spawn(3) in glibc and musl."""
 _FORKED_WITHOUT_EXEC: Final = 0x40
 """The flag PF_FORKNOEXEC of proc_pid_stat(5), set while a forked process has not run exec."""
@@ -50,7 +50,7 @@ def spawn(
         _build_c_string_array(command),
         _build_c_string_array([f"{name}={value}" for name, value in environment.items()]),
     )
-    pid, actions = ctypes.c_int(), _OPAQUE_STRUCT()
+    pid, actions = ctypes.c_int(), _SPAWN_STRUCT_BUFFER()
     _libc.posix_spawn_file_actions_init(actions)
     try:
         # In this order the output may have any number, also one of the three.
@@ -78,13 +78,13 @@ def _build_c_string_array(texts: Sequence[str]) -> ctypes.Array[ctypes.c_char_p]
 
 @functools.cache
 def _build_spawn_attributes(default_signals: Iterable[int]) -> ctypes.Array[ctypes.c_uint64]:
-    attributes, signals = _OPAQUE_STRUCT(), _OPAQUE_STRUCT()
+    attributes, signals = _SPAWN_STRUCT_BUFFER(), _SPAWN_STRUCT_BUFFER()
     _libc.posix_spawnattr_init(attributes)
     _libc.sigemptyset(signals)
     for number in default_signals:
         _libc.sigaddset(signals, int(number))
     _libc.posix_spawnattr_setsigdefault(attributes, signals)
-    _libc.posix_spawnattr_setflags(attributes, ctypes.c_short(_SET_SIGNALS_TO_DEFAULT | _SET_SESSION))
+    _libc.posix_spawnattr_setflags(attributes, ctypes.c_short(_POSIX_SPAWN_SETSIGDEF | _POSIX_SPAWN_SETSID))
     return attributes
 
 

@@ -23,8 +23,8 @@ This constant and those above it come from linux/netlink.h and linux/sock_diag.h
 """
 
 _TCP_LISTEN = 10
-_ANY_STATE = 0xFFFFFFFF
-_NO_COOKIE = b"\xff" * 8
+_ALL_TCP_STATES_MASK = 0xFFFFFFFF
+_INET_DIAG_NOCOOKIE = b"\xff" * 8
 """The value that tells the kernel to look up a socket without its cookie, from linux/inet_diag.h.
 
 The states above are those of net/tcp_states.h.
@@ -32,13 +32,13 @@ The states above are those of net/tcp_states.h.
 
 _NETLINK_HEADER = struct.Struct("=IHHII")
 """The layout of a netlink message header: length, type, flags, sequence number and sender."""
-_DIAG_REQUEST = struct.Struct("=BBBBI")
+_DIAG_REQUEST_LAYOUT = struct.Struct("=BBBBI")
 """The layout of a sock_diag request: family, protocol, two unused bytes and state bits.
 
 A socket's id follows.
 """
-_PORTS = struct.Struct("!HH")
-_DIAG_RESPONSE = struct.Struct("=BBBB2s2s16s16sI8sIIIII")
+_PORT_PAIR_LAYOUT = struct.Struct("!HH")
+_DIAG_RESPONSE_LAYOUT = struct.Struct("=BBBB2s2s16s16sI8sIIIII")
 """The layout of a sock_diag response, which describes one socket.
 
 Among its fields are the family, the state, the socket's id, its user and its inode.
@@ -77,7 +77,7 @@ def find_peer_inode(connection: socket.socket) -> int | None:
     packed, own_packed = (socket.inet_pton(connection.family, each) for each in (address, own_address))
     name = _pack_socket_id(packed, port, own_packed, own_port)
     try:
-        found = list(_query_sockets(connection.family, name, states=_ANY_STATE, flags=_NLM_F_REQUEST))
+        found = list(_query_sockets(connection.family, name, states=_ALL_TCP_STATES_MASK, flags=_NLM_F_REQUEST))
     except FileNotFoundError:
         return None
     return found[0][1] or None
@@ -86,7 +86,7 @@ def find_peer_inode(connection: socket.socket) -> int | None:
 def _pack_socket_id(address: bytes, port: int, peer_address: bytes, peer_port: int) -> bytes:
     """Return the id of a socket in the kernel's binary form."""
     addresses = address.ljust(16, b"\0") + peer_address.ljust(16, b"\0")
-    return _PORTS.pack(port, peer_port) + addresses + bytes(4) + _NO_COOKIE
+    return _PORT_PAIR_LAYOUT.pack(port, peer_port) + addresses + bytes(4) + _INET_DIAG_NOCOOKIE
 
 
 def _query_sockets(family: int, name: bytes, *, states: int, flags: int) -> Iterator[tuple[bytes, int]]:
@@ -95,7 +95,7 @@ def _query_sockets(family: int, name: bytes, *, states: int, flags: int) -> Iter
     Raises:
         OSError: The kernel refuses to answer. FileNotFoundError: there is no such socket.
     """
-    question = _DIAG_REQUEST.pack(family, socket.IPPROTO_TCP, 0, 0, states) + name
+    question = _DIAG_REQUEST_LAYOUT.pack(family, socket.IPPROTO_TCP, 0, 0, states) + name
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, _SOCK_DIAG) as kernel:
         kernel.send(
             _NETLINK_HEADER.pack(_NETLINK_HEADER.size + len(question), _SOCK_DIAG_BY_FAMILY, flags, 0, 0) + question
@@ -110,7 +110,7 @@ def _query_sockets(family: int, name: bytes, *, states: int, flags: int) -> Iter
                 if kind == _NLMSG_ERROR:
                     (number,) = struct.unpack_from("=i", content)
                     raise OSError(-number, os.strerror(-number))
-                fields = _DIAG_RESPONSE.unpack_from(content)
+                fields = _DIAG_RESPONSE_LAYOUT.unpack_from(content)
                 yield fields[6], fields[14]
             if not flags & _NLM_F_DUMP:
                 return

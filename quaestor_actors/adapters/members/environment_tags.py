@@ -12,19 +12,19 @@ from quaestor_actors.adapters.machine import proc_stat
 from quaestor_actors.core.member.process_tags import (
     TaggedProcess,
     compute_rlimit_tag,
-    is_tag_of_process,
+    is_rlimit_tag_of_pid,
     matches_environment_tag,
     select_member_processes,
 )
 from quaestor_actors.core.process_id import ProcessId
 
-MEMBER_VARIABLE = "QUAESTOR_MEMBER"
+MEMBER_TAG_VARIABLE = "QUAESTOR_MEMBER"
 """The name of the variable that holds a member's environment tag.
 
 The tag names the agent's state file, the member, its incarnation and its port.
 """
 
-_TAG_RLIMIT = 10
+_RLIMIT_USED_FOR_TAG = 10
 """The resource limit (RLIMIT_LOCKS) whose value is used as a tag that identifies a member.
 
 It has had no effect since Linux 2.4.25 (getrlimit(2)), so no program changes it.
@@ -39,24 +39,24 @@ def set_rlimit_tag_for_child(tag: str) -> Iterator[None]:
     The member may start children at once, and this process may be killed before it knows the member's pid. So the tag
     names the next free pid, which is most likely the member's.
     """
-    own = resource.getrlimit(_TAG_RLIMIT)
+    own = resource.getrlimit(_RLIMIT_USED_FOR_TAG)
     # The last field is the latest pid, see proc_loadavg(5).
     expected = int(proc_stat.read_small_file("/proc/loadavg").split()[-1]) + 1
     # A hard limit may forbid it. Then the oldest process with the environment tag counts as the member.
     with contextlib.suppress(ValueError):
-        resource.setrlimit(_TAG_RLIMIT, (compute_rlimit_tag(expected, tag), own[1]))
+        resource.setrlimit(_RLIMIT_USED_FOR_TAG, (compute_rlimit_tag(expected, tag), own[1]))
     try:
         yield
     finally:
-        resource.setrlimit(_TAG_RLIMIT, own)
+        resource.setrlimit(_RLIMIT_USED_FOR_TAG, own)
 
 
 def set_rlimit_tag(pid: int, tag: str) -> None:
     """Tag a newly started member through an unused rlimit, with a value derived from its actual pid."""
     # It may have ended, or run as another user. Then its environment tag cannot be read either.
     with contextlib.suppress(PermissionError, ProcessLookupError, ValueError):
-        _, highest = resource.prlimit(pid, _TAG_RLIMIT)
-        resource.prlimit(pid, _TAG_RLIMIT, (compute_rlimit_tag(pid, tag), highest))
+        _, highest = resource.prlimit(pid, _RLIMIT_USED_FOR_TAG)
+        resource.prlimit(pid, _RLIMIT_USED_FOR_TAG, (compute_rlimit_tag(pid, tag), highest))
 
 
 def find_tagged_members(prefix: str) -> dict[ProcessId, str]:
@@ -102,13 +102,13 @@ def find_orphans(prefix: str) -> dict[ProcessId, str]:
 
 
 def _may_be_orphan(pid: int, rlimit_tag: int) -> bool:
-    if rlimit_tag == resource.RLIM_INFINITY or is_tag_of_process(rlimit_tag, pid):
+    if rlimit_tag == resource.RLIM_INFINITY or is_rlimit_tag_of_pid(rlimit_tag, pid):
         return False
     try:
         session = os.getsid(pid)
     except ProcessLookupError:
         return False
-    return not is_tag_of_process(rlimit_tag, session) or proc_stat.read_start_ticks(session) is None
+    return not is_rlimit_tag_of_pid(rlimit_tag, session) or proc_stat.read_start_ticks(session) is None
 
 
 def is_tagged_session_leader(process: ProcessId, prefix: str) -> bool:
@@ -137,7 +137,7 @@ def _read_environment_tag(pid: int, prefix: str) -> str | None:
         variables = b"\0" + proc_stat.read_whole_file(f"/proc/{pid}/environ")
     except (FileNotFoundError, PermissionError, ProcessLookupError):
         return None
-    _, found, rest = variables.partition(os.fsencode(f"\0{MEMBER_VARIABLE}={prefix}"))
+    _, found, rest = variables.partition(os.fsencode(f"\0{MEMBER_TAG_VARIABLE}={prefix}"))
     return prefix + os.fsdecode(rest.partition(b"\0")[0]) if found else None
 
 
@@ -162,6 +162,6 @@ def read_session_leader(pid: int, tag: str) -> TaggedProcess | None:
 
 def _read_rlimit_tag(pid: int) -> int:
     try:
-        return resource.prlimit(pid, _TAG_RLIMIT)[0]
+        return resource.prlimit(pid, _RLIMIT_USED_FOR_TAG)[0]
     except (PermissionError, ProcessLookupError):
         return _UNKNOWN_RLIMIT_TAG

@@ -11,10 +11,10 @@ from typing import Final, NamedTuple
 
 from quaestor_actors.util import running_code
 
-_OPTIONS_VARIABLE: Final = "QUAESTOR_ETCD_START"
+_START_OPTIONS_VARIABLE: Final = "QUAESTOR_ETCD_START"
 
 
-class EtcdAccount(NamedTuple):
+class EtcdUserAccount(NamedTuple):
     """The user that etcd runs as."""
 
     uid: int
@@ -30,13 +30,13 @@ class EtcdStartOptions(NamedTuple):
     host_name: str = ""
     is_program_found: bool = False
     """Whether the user has named no etcd program, so that one is chosen at the start."""
-    account: EtcdAccount | None = None
+    account: EtcdUserAccount | None = None
     """The user that etcd runs as, or None for the cluster's user."""
     variables: Mapping[str, str] = {}
     """The environment variables that only etcd gets, not the Python process that starts it."""
 
 
-def build_start_command(
+def build_etcd_start_command(
     command: Sequence[str], environment: Mapping[str, str], options: EtcdStartOptions
 ) -> tuple[list[str], dict[str, str]]:
     """Wrap etcd's command and environment in those of the Python program that prepares its start."""
@@ -45,10 +45,10 @@ def build_start_command(
         options = options._replace(variables={"HOME": environment["HOME"]})
         environment = {name: value for name, value in environment.items() if name != "HOME"}
     starter = running_code.build_module_command("quaestor_actors.adapters.etcd_with_others")
-    return [*starter, *command], {**environment, _OPTIONS_VARIABLE: json.dumps(options._asdict())}
+    return [*starter, *command], {**environment, _START_OPTIONS_VARIABLE: json.dumps(options._asdict())}
 
 
 def pop_start_options(environment: MutableMapping[str, str]) -> EtcdStartOptions:
     """Remove the variable with etcd's start options from an environment, and return the options."""
-    found = EtcdStartOptions(**json.loads(environment.pop(_OPTIONS_VARIABLE, "{}")))
-    return found if found.account is None else found._replace(account=EtcdAccount(*found.account))
+    found = EtcdStartOptions(**json.loads(environment.pop(_START_OPTIONS_VARIABLE, "{}")))
+    return found if found.account is None else found._replace(account=EtcdUserAccount(*found.account))

@@ -23,22 +23,22 @@ from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.machine.timer import Timer
 from quaestor_actors.adapters.members import processes
-from quaestor_actors.adapters.members.floating_processes import FloatingProcesses
+from quaestor_actors.adapters.members.floating_processes import FloatingMemberKiller
 from quaestor_actors.adapters.members.launching import remove_secrets
 from quaestor_actors.adapters.members.processes import WatchedProcess
-from quaestor_actors.adapters.records.term_file import SavedTerm, TermFile
+from quaestor_actors.adapters.records.term_file import LeaseTermFile, SavedLeaseTerm
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.util import running_code
 
-LOCK_NAME = "warden.lock"
+LOCK_FILE_NAME = "warden.lock"
 
-SEARCH_INTERVAL_S = 0.25
+MEMBER_SCAN_INTERVAL_S = 0.25
 """The seconds between two scans for floating members to kill, after the host's lease has ended.
 
 An agent that has not noticed the end may still start a member.
 """
 
-GRACE_S = 30.0
+MEMBER_SCAN_DURATION_S = 30.0
 """The seconds for which the watchdog keeps scanning after it last found a floating member.
 
 Agents read the file with the end of the term before a start.
@@ -71,7 +71,7 @@ def _find_running_watchdog(directory: Path) -> WatchedProcess | None:
     The pid in a file that is not locked may be of an earlier boot.
     """
     try:
-        with (directory / LOCK_NAME).open("r+", encoding="ascii") as lock:
+        with (directory / LOCK_FILE_NAME).open("r+", encoding="ascii") as lock:
             if not _is_locked_by_other(lock):
                 return None
             pid, ticks = lock.read().split()
@@ -88,7 +88,7 @@ def main() -> None:
     # Signals from the launcher's terminal are not for the watchdog.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    with (directory / LOCK_NAME).open("a+", encoding="ascii") as lock:
+    with (directory / LOCK_FILE_NAME).open("a+", encoding="ascii") as lock:
         if _is_locked_by_other(lock):
             return
         lock.truncate(0)
@@ -111,28 +111,28 @@ def run_watchdog(directory: Path) -> None:
 
     Return when the host has no floating agents any more.
     """
-    file, floating = TermFile(directory), FloatingProcesses(directory)
+    file, floating = LeaseTermFile(directory), FloatingMemberKiller(directory)
     timer = Timer(clock=time.CLOCK_BOOTTIME)
     last_found_at = read_boot_clock()
     term = file.load()
     while term is not None and term.agents:
         now = read_boot_clock()
-        if now < term.stops_at:
-            last_found_at = term.stops_at
-            timer.set(term.stops_at)
+        if now < term.members_stop_at:
+            last_found_at = term.members_stop_at
+            timer.set(term.members_stop_at)
         else:
             if _kill_floating_members(floating, term):
                 last_found_at = now
-            if now >= last_found_at + GRACE_S:
+            if now >= last_found_at + MEMBER_SCAN_DURATION_S:
                 break
-            timer.set(read_boot_clock() + SEARCH_INTERVAL_S)
+            timer.set(read_boot_clock() + MEMBER_SCAN_INTERVAL_S)
         select.select([timer.fd], [], [])
         timer.clear()
         # If the file was removed with its directory, its last content still holds.
         term = file.load() or term
 
 
-def _kill_floating_members(floating: FloatingProcesses, term: SavedTerm) -> bool:
+def _kill_floating_members(floating: FloatingMemberKiller, term: SavedLeaseTerm) -> bool:
     ended = floating.kill_members(term.agents, lambda _: True)
     for process, slot in ended.items():
         logging.getLogger().warning(

@@ -13,13 +13,13 @@ from itertools import chain
 from pathlib import Path
 
 from quaestor_actors.adapters.members import processes
-from quaestor_actors.adapters.records.state_file import StateFile
+from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import Slot
 
 
-class FloatingProcesses:
+class FloatingMemberKiller:
     """Finds and kills the floating members of one cluster on this host.
 
     The cluster is identified by the directory of its agents' state files.
@@ -49,9 +49,9 @@ class FloatingProcesses:
         return ended
 
     def _iter_recorded_processes(self, agent: str) -> Iterable[tuple[ProcessId, Slot]]:
-        for member in StateFile(self._directory / f"{agent}.json").load().members.values():
+        for member in AgentStateFile(self._directory / f"{agent}.json").load().members.values():
             # The cluster never ends a foreign process.
-            if member.process is not None and not member.foreign:
+            if member.process is not None and not member.has_foreign_process:
                 yield member.process, Slot(agent, MemberName.parse(member.member_id).number)
 
     def _iter_tagged_processes(self, agents: set[str]) -> Iterable[tuple[ProcessId, Slot]]:

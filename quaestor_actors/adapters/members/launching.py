@@ -26,11 +26,11 @@ from pathlib import Path
 from quaestor_actors.adapters.machine import spawning
 from quaestor_actors.adapters.machine.file_limit import use_original_file_limit
 from quaestor_actors.adapters.members import etcd_start, member_groups
-from quaestor_actors.adapters.members.environment_tags import MEMBER_VARIABLE, set_rlimit_tag_for_child
+from quaestor_actors.adapters.members.environment_tags import MEMBER_TAG_VARIABLE, set_rlimit_tag_for_child
 from quaestor_actors.adapters.output.output_file import open_output
 from quaestor_actors.core.agent.launch import LaunchSpec
 from quaestor_actors.core.environment import FENCING_TOKEN_VARIABLE, STORE_PASSWORD_VARIABLE
-from quaestor_actors.core.etcd.flags import drop_foreign_etcd_variables, has_derived_arguments
+from quaestor_actors.core.etcd.flags import drop_foreign_etcd_variables, has_generated_arguments
 from quaestor_actors.core.member.telemetry import build_telemetry_variables, strip_member_attributes
 from quaestor_actors.core.placeholders import fill_address_placeholders
 from quaestor_actors.core.spec import KEY_VALUE_STORE, UNLIMITED
@@ -40,7 +40,7 @@ from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.directory_names import find_replaced_cwd, find_retargeted_links, substitute_link_targets
 from quaestor_actors.util.mounts import is_on_root_disk
 
-_PRIVATE_VARIABLES = frozenset({STORE_PASSWORD_VARIABLE, MEMBER_VARIABLE})
+_UNINHERITED_VARIABLES = frozenset({STORE_PASSWORD_VARIABLE, MEMBER_TAG_VARIABLE})
 _POSIX_SPAWN_FIELDS = frozenset(
     {
         *("agent_type", "executable", "arguments", "host_name", "port", "release", "links", "is_program_found"),
@@ -50,8 +50,8 @@ _POSIX_SPAWN_FIELDS = frozenset(
     }
 )
 """The fields of `LaunchSpec` that need no fork. A start that sets any other field takes `_start_with_popen`."""
-_STDERR = 2
-_POLL_INTERVAL_S = 0.01
+_STDERR_FD = 2
+_SPAWN_POLL_INTERVAL_S = 0.01
 _MAX_SHEBANG_BYTES = 256
 """The bytes of a script that the system reads at most to find its interpreter; see execve(2)."""
 _MAX_GROUPS = 65_536
@@ -72,21 +72,21 @@ def start_process(
         # Another directory has taken the name of the one in which the cluster was launched.
         spec = replace(spec, working_directory=directory)
     try:
-        spec = pin_to_release(spec)
+        spec = pin_symlinks_to_release(spec)
         account = look_up_account(spec)
         variables = _build_environment(
             spec, account, environment_tag=environment_tag, port=port, environment=environment
         )
         command = build_command_line(spec, port)
-        if spec.agent_type == KEY_VALUE_STORE and has_derived_arguments(command[1:]):
-            command, variables = etcd_start.build_start_command(
+        if spec.agent_type == KEY_VALUE_STORE and has_generated_arguments(command[1:]):
+            command, variables = etcd_start.build_etcd_start_command(
                 command, variables, _build_etcd_options(spec, account, environment_tag)
             )
             # The start changes the user itself.
             account = None
         log = _open_log(log_path)
         try:
-            return _start_on_thread(spec, account, command, variables, log, environment_tag)
+            return _start_process_on_thread(spec, account, command, variables, log, environment_tag)
         finally:
             os.close(log)
     except UnresponsiveError as error:
@@ -108,11 +108,11 @@ def _build_etcd_options(
         directory=environment_tag.partition("/agents/")[0],
         host_name=spec.host_name,
         is_program_found=spec.is_program_found,
-        account=None if other is None else etcd_start.EtcdAccount(other.uid, other.gid, other.groups),
+        account=None if other is None else etcd_start.EtcdUserAccount(other.uid, other.gid, other.groups),
     )
 
 
-def pin_to_release(spec: LaunchSpec) -> LaunchSpec:
+def pin_symlinks_to_release(spec: LaunchSpec) -> LaunchSpec:
     """Return a launch spec whose paths lead to its original release, even if symlinks have changed.
 
     Raises:
@@ -179,7 +179,9 @@ def remove_secrets(environment: Mapping[str, str]) -> Mapping[str, str]:
     member. For the same reason their traces must not name that member.
     """
     return {
-        name: value for name, value in strip_member_attributes(environment).items() if name not in _PRIVATE_VARIABLES
+        name: value
+        for name, value in strip_member_attributes(environment).items()
+        if name not in _UNINHERITED_VARIABLES
     }
 
 
@@ -210,13 +212,13 @@ def _build_environment(
     variables = {
         **_select_inherited_variables(spec, environment),
         **({} if spec.token is None else {FENCING_TOKEN_VARIABLE: str(spec.token)}),
-        **(account.variables if account else {}),
+        **(account.login_variables if account else {}),
         **dict(spec.secrets),
         **{
             name: fill_address_placeholders(value, host_name=spec.host_name, port=port)
             for name, value in spec.environment
         },
-        MEMBER_VARIABLE: environment_tag,
+        MEMBER_TAG_VARIABLE: environment_tag,
     }
     return {
         **variables,
@@ -256,7 +258,7 @@ class UserAccount:
         return self.uid == os.geteuid()
 
     @property
-    def variables(self) -> Mapping[str, str]:
+    def login_variables(self) -> Mapping[str, str]:
         """The variables from which programs learn their user; see environ(7)."""
         return {"HOME": self.home, "USER": self.name, "LOGNAME": self.name, "SHELL": self.shell}
 
@@ -342,7 +344,7 @@ def _can_use_posix_spawn(spec: LaunchSpec, account: UserAccount | None) -> bool:
     return not changes_user and all(getattr(spec, each.name) in (None, (), each.default) for each in others)
 
 
-def _start_on_thread(
+def _start_process_on_thread(
     spec: LaunchSpec,
     account: UserAccount | None,
     command: list[str],
@@ -355,7 +357,7 @@ def _start_on_thread(
     Raises:
         UnresponsiveError: its directory or program does not answer; the process is killed.
     """
-    if bounded.has_late_calls():
+    if bounded.has_hanging_calls():
         # Each start on a dead mount would take a wait, and leave a process that even SIGKILL may not end.
         require_responsive_paths(spec)
     if _can_use_posix_spawn(spec, account):
@@ -368,7 +370,7 @@ def _start_on_thread(
     with set_rlimit_tag_for_child(environment_tag), use_original_file_limit():
         call = bounded.BackgroundCall(start)
         call.wait(bounded.get_timeout_s())
-    while not call.wait(_POLL_INTERVAL_S):
+    while not call.wait(_SPAWN_POLL_INTERVAL_S):
         for pid in spawning.list_children_before_exec(call.thread_id):
             try:
                 require_responsive_paths(spec)
@@ -403,7 +405,7 @@ def require_responsive_paths(spec: LaunchSpec) -> None:
 @functools.cache
 def _prepare_process_for_spawning() -> tuple[int, ...]:
     """Prepare this process for starting members, and return the signals to reset in each member."""
-    _keep_descriptors_private()
+    _make_fds_non_inheritable()
     # A pidfd tells the end of each member. Thespian's handler would connect to this process first, for each of them.
     if callable(signal.getsignal(signal.SIGCHLD)):
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
@@ -413,14 +415,14 @@ def _prepare_process_for_spawning() -> tuple[int, ...]:
     return (signal.SIGPIPE, signal.SIGXFSZ, *handled)
 
 
-def _keep_descriptors_private() -> None:
+def _make_fds_non_inheritable() -> None:
     """Prevent members from inheriting the descriptors that this process has inherited.
 
     Descriptors that Python opens are private from the start (PEP 446).
     """
     inherited = [int(entry.name) for entry in Path("/proc/self/fd").iterdir()]
     for descriptor in inherited:
-        if descriptor <= _STDERR:
+        if descriptor <= _STDERR_FD:
             continue
         try:
             os.set_inheritable(descriptor, False)  # noqa: FBT003 - positional only
@@ -515,17 +517,17 @@ def describe_missing_interpreter(path: str) -> str:
     """
     first = bounded.read_with_timeout(path, _read_first_line, path)
     words = first.removeprefix(b"#!").split() if first.startswith(b"#!") else []
-    if not words or bounded.read_with_timeout(interpreter := os.fsdecode(words[0]), _exists, interpreter):
+    if not words or bounded.read_with_timeout(interpreter := os.fsdecode(words[0]), _is_existing_path, interpreter):
         return ""
     return f"there is no program {interpreter}, which the first line of {path} names"
 
 
 def _read_first_line(path: str) -> bytes:
-    with paths.open_regular(path) as program:
+    with paths.open_regular_file(path) as program:
         return program.read(_MAX_SHEBANG_BYTES).partition(b"\n")[0]
 
 
-def _exists(path: str) -> bool:
+def _is_existing_path(path: str) -> bool:
     bounded.probe_file_system(path)
     return os.path.exists(path)  # noqa: PTH110 - Path's raises where a directory may not be entered
 

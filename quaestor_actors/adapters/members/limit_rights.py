@@ -23,7 +23,7 @@ from quaestor_actors.core.diagnosis.limit_rights import (
     find_systemd_unit,
 )
 from quaestor_actors.core.hosts.selector import build_member_sort_key, format_member_list
-from quaestor_actors.core.member.limits import LAUNCHER_GROUP, CgroupController
+from quaestor_actors.core.member.limits import LAUNCHER_CGROUP_NAME, CgroupController
 from quaestor_actors.core.member.process_tags import parse_agent_and_member
 from quaestor_actors.core.spec import ClusterSpec
 
@@ -45,7 +45,7 @@ def detect_cgroup_rights(launcher: int, agents_directory: Path) -> CgroupRights:
         return CgroupRights(home=None, v1_controllers=in_v1, has_systemd=has_systemd)
     uid, is_root = _read_effective_uid(launcher), _is_root_cgroup(home)
     in_kernel = (
-        control_groups.read_words(mount.directory / "cgroup.controllers")
+        control_groups.read_control_file_words(mount.directory / "cgroup.controllers")
         if _is_root_cgroup(mount.directory)
         else CgroupController
     )
@@ -55,13 +55,13 @@ def detect_cgroup_rights(launcher: int, agents_directory: Path) -> CgroupRights:
         uid=uid,
         v1_controllers=in_v1,
         missing_controllers=frozenset(CgroupController) - frozenset(in_kernel),
-        available_controllers=frozenset(control_groups.read_words(home / "cgroup.controllers")),
-        is_root=is_root,
+        available_controllers=frozenset(control_groups.read_control_file_words(home / "cgroup.controllers")),
+        is_root_cgroup=is_root,
         has_systemd=has_systemd,
-        is_delegated=has_systemd and _is_delegated(home),
+        is_delegated=has_systemd and _is_cgroup_delegated(home),
         is_main_process=is_service_main_process(launcher),
         is_read_only=mount.is_read_only,
-        is_writable=all(_may_write(uid, home / name) for name in (".", "cgroup.procs", "cgroup.subtree_control")),
+        is_writable=all(_can_user_write(uid, home / name) for name in (".", "cgroup.procs", "cgroup.subtree_control")),
         foreign_processes=tuple(filter(None, map(_describe_process, sorted(foreign_pids)))),
     )
 
@@ -87,13 +87,13 @@ def find_cluster_pids(launcher: int, agents_directory: Path) -> set[int]:
         # Everything in a service descends from this launcher or from an earlier one.
         return set(parents)
     marked = {each.pid for each in environment_tags.find_tagged_processes(f"{agents_directory}/")}
-    moved = map(int, control_groups.read_words(home / LAUNCHER_GROUP / "cgroup.procs"))
+    moved = map(int, control_groups.read_control_file_words(home / LAUNCHER_CGROUP_NAME / "cgroup.procs"))
     # A process may have been started while its parent was moved.
     family = {**parents, **{pid: _read_parent_pid(pid) or 0 for pid in moved}}
-    return limit_rights.find_descendants(family, {_find_detaching_parent(launcher), launcher, *marked}) & set(parents)
+    return limit_rights.find_descendants(family, {_find_waiting_parent_pid(launcher), launcher, *marked}) & set(parents)
 
 
-def _find_detaching_parent(launcher: int) -> int:
+def _find_waiting_parent_pid(launcher: int) -> int:
     """Return the pid of the `--detach` command that waits for a launcher, else the launcher's pid.
 
     That command has forked the launcher, and waits for its start.
@@ -109,7 +109,8 @@ def _find_detaching_parent(launcher: int) -> int:
 def _read_parent_pids(group: Path) -> Mapping[int, int]:
     # A process of another pid namespace is listed as 0.
     found = {
-        pid: _read_parent_pid(pid) if pid else 0 for pid in map(int, control_groups.read_words(group / "cgroup.procs"))
+        pid: _read_parent_pid(pid) if pid else 0
+        for pid in map(int, control_groups.read_control_file_words(group / "cgroup.procs"))
     }
     return {pid: parent for pid, parent in found.items() if parent is not None}
 
@@ -141,11 +142,11 @@ def _is_root_cgroup(group: Path) -> bool:
     return not (group / "cgroup.type").exists()
 
 
-def _may_write(uid: int, path: Path) -> bool:
+def _can_user_write(uid: int, path: Path) -> bool:
     return os.access(path, os.W_OK) if uid == os.geteuid() else uid in {0, path.stat().st_uid}
 
 
-def _is_delegated(home: Path) -> bool:
+def _is_cgroup_delegated(home: Path) -> bool:
     """Return whether systemd has delegated the management of a cgroup to its unit.
 
     Root may write to every cgroup, so permissions do not tell.
@@ -186,12 +187,12 @@ def find_unenforceable_limits(
         is_running: a launcher runs.
     """
     for agent, controller in limit_rights.list_configured_limits(spec):
-        if (found := limit_rights.find_limit_obstacle(rights, controller)) is not None:
-            is_certain = is_running or limit_rights.find_machine_obstacle(rights, controller) is not None
+        if (found := limit_rights.find_cgroup_limit_problem(rights, controller)) is not None:
+            is_certain = is_running or limit_rights.find_machine_cgroup_problem(rights, controller) is not None
             yield limit_rights.build_limit_warning(agent, controller, found, if_started_here=not is_certain)
 
 
-def find_missing_limits(spec: ClusterSpec, rights: CgroupRights, agents_directory: Path) -> Iterator[UnenforcedLimit]:
+def find_unapplied_limits(spec: ClusterSpec, rights: CgroupRights, agents_directory: Path) -> Iterator[UnenforcedLimit]:
     """Yield the limits that new members would get, but that running members were started without."""
     groups = MemberCgroups(agents_directory)
     members = {
@@ -204,10 +205,10 @@ def find_missing_limits(spec: ClusterSpec, rights: CgroupRights, agents_director
             {name for pid, name in own.items() if not groups.has_limit(pid, controller)}, key=build_member_sort_key
         )
         # The next run of a job gets its limits anyway, and a restart would end the current one.
-        if without and agent.job is None and limit_rights.find_limit_obstacle(rights, controller) is None:
+        if without and agent.job is None and limit_rights.find_cgroup_limit_problem(rights, controller) is None:
             yield UnenforcedLimit(
                 where=limit_rights.locate_limit_key(agent, controller),
-                what=(
+                problem=(
                     f"{format_member_list(without)} {'were' if len(without) > 1 else 'was'} started without this limit"
                 ),
                 remedy=f"new processes get it: `quaestor restart {agent.agent_type} --rolling`",

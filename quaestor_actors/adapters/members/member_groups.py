@@ -10,7 +10,7 @@ from pathlib import Path
 
 from quaestor_actors.adapters.machine import control_groups
 from quaestor_actors.core.member.limits import (
-    LAUNCHER_GROUP,
+    LAUNCHER_CGROUP_NAME,
     CgroupController,
     CgroupLimits,
     build_cgroup_name,
@@ -18,7 +18,7 @@ from quaestor_actors.core.member.limits import (
     parse_cgroup_name,
 )
 
-_STDERR = 2
+_STDERR_FD = 2
 _log = logging.getLogger(__name__)
 
 
@@ -31,12 +31,12 @@ def join_cgroup(group: Path) -> None:
         control_groups.write_control_file(group / "cgroup.procs", "0")
     except OSError as error:
         # Standard error is already the member's log.
-        os.write(_STDERR, os.fsencode(f"quaestor: this member runs without its limits: {error.strerror}: {group}\n"))
+        os.write(_STDERR_FD, os.fsencode(f"quaestor: this member runs without its limits: {error.strerror}: {group}\n"))
 
 
 def list_controllers(group: Path) -> list[str]:
     """Return the names of the controllers that are available in a cgroup."""
-    return control_groups.read_words(group / "cgroup.controllers")
+    return control_groups.read_control_file_words(group / "cgroup.controllers")
 
 
 def apply_limits(group: Path, limits: CgroupLimits) -> None:
@@ -60,15 +60,15 @@ class MemberCgroups:
 
     def __init__(self, agents_directory: Path) -> None:
         """Store the directory with the cluster's state files, which distinguishes it from other clusters."""
-        self._cluster = str(agents_directory)
-        self._groups_by_pid: dict[int, Path] = {}
+        self._agents_directory = str(agents_directory)
+        self._cgroups_by_pid: dict[int, Path] = {}
         """The cgroup directory of each member, by pid.
 
         A cgroup stays until the member's exit is explained, even if it is empty.
         """
-        self._may_have_leftovers = True
+        self._may_have_unused_cgroups = True
 
-    def create_group(self, limits: CgroupLimits, *, member: str, environment_tag: str) -> Path | None:
+    def create_cgroup(self, limits: CgroupLimits, *, member: str, environment_tag: str) -> Path | None:
         """Create a cgroup with limits for a member's process, or return None if that is not allowed.
 
         The launcher has then already reported that it may create none.
@@ -77,44 +77,44 @@ class MemberCgroups:
             OSError: the kernel refuses the group or a limit.
         """
         own = control_groups.find_process_cgroup(os.getpid())
-        if own is None or own.name != LAUNCHER_GROUP:
+        if own is None or own.name != LAUNCHER_CGROUP_NAME:
             return None
         group = own.with_name(
-            build_cgroup_name(limits, cluster=self._cluster, member=member, environment_tag=environment_tag)
+            build_cgroup_name(limits, cluster=self._agents_directory, member=member, environment_tag=environment_tag)
         )
-        self._may_have_leftovers = True
+        self._may_have_unused_cgroups = True
         group.mkdir(exist_ok=True)
         apply_limits(group, limits)
         return group
 
-    def find_group(self, pid: int) -> Path | None:
+    def find_cgroup(self, pid: int) -> Path | None:
         """Return the cgroup of a live member, or None if it has none of its own."""
         group = control_groups.find_process_cgroup(pid)
         return group if group is not None and self._parse_limits(group) is not None else None
 
     def has_limit(self, pid: int, controller: CgroupController) -> bool:
         """Return whether a live member's cgroup has a limit for this controller."""
-        if (group := self.find_group(pid)) is None or (limits := self._parse_limits(group)) is None:
+        if (group := self.find_cgroup(pid)) is None or (limits := self._parse_limits(group)) is None:
             return False
         first, *_ = limits.build_control_files(controller)
-        return control_groups.read_words(group / first)[:1] not in ([], ["max"])
+        return control_groups.read_control_file_words(group / first)[:1] not in ([], ["max"])
 
-    def track_group(self, pid: int, group: Path | None) -> None:
+    def track_cgroup(self, pid: int, group: Path | None) -> None:
         """Remember the cgroup of a member, if it has one.
 
         /proc does not name the cgroup after the member has ended.
         """
         if group is not None:
-            self._groups_by_pid[pid] = group
+            self._cgroups_by_pid[pid] = group
 
-    def untrack_group(self, pid: int) -> None:
+    def untrack_cgroup(self, pid: int) -> None:
         """Forget the cgroup of a member that keeps running."""
-        if self._groups_by_pid.pop(pid, None) is not None:
-            self._may_have_leftovers = True
+        if self._cgroups_by_pid.pop(pid, None) is not None:
+            self._may_have_unused_cgroups = True
 
-    def release_and_explain_exit(self, pid: int) -> str | None:
+    def remove_cgroup_and_explain_oom(self, pid: int) -> str | None:
         """Remove the cgroup of an ended member, and return a message if its memory limit killed it."""
-        if (group := self._groups_by_pid.pop(pid, None)) is None or (limits := self._parse_limits(group)) is None:
+        if (group := self._cgroups_by_pid.pop(pid, None)) is None or (limits := self._parse_limits(group)) is None:
             return None
         try:
             events = (group / "memory.events").read_text(encoding="ascii")
@@ -123,21 +123,21 @@ class MemberCgroups:
             if error.errno not in {errno.ENOENT, errno.ENODEV}:
                 raise
             events = ""
-        if not _remove_group(group):
-            self._may_have_leftovers = True
+        if not _remove_cgroup(group):
+            self._may_have_unused_cgroups = True
         return explain_oom_kill(limits, events)
 
-    def remove_empty_groups(self) -> None:
+    def remove_empty_cgroups(self) -> None:
         """Remove the members' cgroups that are empty and no longer tracked.
 
         Their last process ended later than the member, or while no supervisor ran.
         """
-        if self._may_have_leftovers:
-            followed = set(self._groups_by_pid.values())
-            removed = [_remove_group(group) for group, _ in self.iter_groups() if group not in followed]
-            self._may_have_leftovers = not all(removed)
+        if self._may_have_unused_cgroups:
+            followed = set(self._cgroups_by_pid.values())
+            removed = [_remove_cgroup(group) for group, _ in self.iter_cgroups() if group not in followed]
+            self._may_have_unused_cgroups = not all(removed)
 
-    def iter_groups(self) -> Iterator[tuple[Path, CgroupLimits]]:
+    def iter_cgroups(self) -> Iterator[tuple[Path, CgroupLimits]]:
         """Yield the cgroup of each of this cluster's members, with its limits.
 
         These cgroups are siblings of the cgroup of this process.
@@ -148,10 +148,10 @@ class MemberCgroups:
                 yield group, limits
 
     def _parse_limits(self, group: Path) -> CgroupLimits | None:
-        return parse_cgroup_name(group.name, cluster=self._cluster)
+        return parse_cgroup_name(group.name, cluster=self._agents_directory)
 
 
-def _remove_group(group: Path) -> bool:
+def _remove_cgroup(group: Path) -> bool:
     """Remove a cgroup and the cgroups nested in it, and return False if it still has processes."""
     try:
         for directory, _, _ in os.walk(group, topdown=False):

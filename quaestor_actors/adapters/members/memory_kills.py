@@ -15,7 +15,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from quaestor_actors.adapters.members.processes import UNKNOWN_EXIT_REASON, ProcessExit
-from quaestor_actors.core.member.limits import LAUNCHER_GROUP
+from quaestor_actors.core.member.limits import LAUNCHER_CGROUP_NAME
 
 _SIGKILL_REASON = "killed by SIGKILL"
 _CHILD_KILLED_REASON = f"exited with code {128 + 9}"
@@ -24,7 +24,7 @@ _KILOBYTE, _MEGABYTE = 1 << 10, 1 << 20
 _VMSTAT_FILE = Path("/proc/vmstat")
 _CGROUP_ROOT = Path("/sys/fs/cgroup")
 _KERNEL_LOG = "/dev/kmsg"
-_MAX_RECORD_BYTES = 8192
+_MAX_KERNEL_LOG_RECORD_BYTES = 8192
 _OOM_KILL_PATTERN = re.compile(
     rb"Killed process (\d+) \(.*\) total-vm:\d+kB, anon-rss:(\d+)kB, file-rss:(\d+)kB(?:, shmem-rss:(\d+)kB)?"
 )
@@ -45,15 +45,15 @@ class OomKillDetector:
             counter: a file with a line `oom_kill` and the number; None: the one that counts the fewest processes of
                 others.
         """
-        self._counter_file = counter or _find_kill_counter_file()
-        self._known_kill_count = self._read_kill_count()
+        self._counter_file = counter or _find_oom_counter_file()
+        self._known_kill_count = self._read_oom_kill_count()
 
     def refresh_kill_count(self) -> None:
         """Read the count of out-of-memory kills again, so that earlier kills are not blamed on members.
 
         Frequent calls make wrong attributions rarer.
         """
-        self._known_kill_count = self._read_kill_count()
+        self._known_kill_count = self._read_oom_kill_count()
 
     def explain_exit(self, ending: ProcessExit, pid: int) -> ProcessExit:
         """Return a process's exit, with the reason replaced if it was an out-of-memory kill.
@@ -62,10 +62,10 @@ class OomKillDetector:
         """
         if (
             ending.reason not in {_SIGKILL_REASON, _CHILD_KILLED_REASON, UNKNOWN_EXIT_REASON}
-            or self._read_kill_count() <= self._known_kill_count
+            or self._read_oom_kill_count() <= self._known_kill_count
         ):
             return ending
-        logged = _read_logged_kills()
+        logged = _read_logged_oom_kills()
         peak_bytes, how = ending.peak_bytes, "the machine or its control group had none left"
         if ending.reason == _CHILD_KILLED_REASON:
             how = f"a process that it had started; {ending.reason}"
@@ -78,7 +78,7 @@ class OomKillDetector:
         size = "" if peak_bytes is None else f" at {peak_bytes / _MEGABYTE:.0f} MB"
         return replace(ending, reason=f"killed for memory{size}: {how}")
 
-    def _read_kill_count(self) -> int:
+    def _read_oom_kill_count(self) -> int:
         """Return how many processes the kernel has killed for memory; 0 if that is not known."""
         try:
             text = self._counter_file.read_bytes()
@@ -88,7 +88,7 @@ class OomKillDetector:
         return int(text.partition(b"\noom_kill ")[2].partition(b"\n")[0] or 0)
 
 
-def _find_kill_counter_file() -> Path:
+def _find_oom_counter_file() -> Path:
     """Return the file that counts the out-of-memory kills in this process's cgroup or on the machine.
 
     The machine's file is the fallback.
@@ -96,11 +96,11 @@ def _find_kill_counter_file() -> Path:
     groups = Path("/proc/self/cgroup").read_text().splitlines()
     own = next((line.removeprefix("0::/") for line in groups if line.startswith("0::/")), "")
     # Members with limits are beside the launcher's group, and the parent counts for all of them.
-    events = _CGROUP_ROOT / own.removesuffix(LAUNCHER_GROUP) / "memory.events"
+    events = _CGROUP_ROOT / own.removesuffix(LAUNCHER_CGROUP_NAME) / "memory.events"
     return events if events.exists() else _VMSTAT_FILE
 
 
-def _read_logged_kills() -> Mapping[int, int] | None:
+def _read_logged_oom_kills() -> Mapping[int, int] | None:
     """Return the memory in bytes of each out-of-memory victim in the kernel's log, by pid.
 
     Return None if the log cannot be read here.
@@ -115,7 +115,7 @@ def _read_logged_kills() -> Mapping[int, int] | None:
     try:
         while True:
             try:
-                record = os.read(log, _MAX_RECORD_BYTES)
+                record = os.read(log, _MAX_KERNEL_LOG_RECORD_BYTES)
             except BrokenPipeError:
                 # This record was overwritten meanwhile; the next call returns the oldest one.
                 continue

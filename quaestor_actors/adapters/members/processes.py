@@ -27,7 +27,7 @@ from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
 from quaestor_actors.util import system_calls
 
-MEMBER_VARIABLE = environment_tags.MEMBER_VARIABLE
+MEMBER_TAG_VARIABLE = environment_tags.MEMBER_TAG_VARIABLE
 find_tagged_processes = environment_tags.find_tagged_processes
 find_remains = environment_tags.find_orphans
 find_tagged = environment_tags.find_tagged_members
@@ -98,7 +98,7 @@ def watch_child(pid: int) -> WatchedProcess:
     """Open a pidfd for a child of this process that has not been reaped yet, dead or alive."""
     pidfd = system_calls.pidfd_open(pid)
     # An unreaped child has its entry in /proc also after its end.
-    _, ticks = proc_stat.read_state_and_start(pid)
+    _, ticks = proc_stat.read_state_and_start_ticks(pid)
     return WatchedProcess(process=ProcessId(pid=pid, start_ticks=ticks), pidfd=pidfd)
 
 
@@ -137,7 +137,7 @@ def reap(watched: WatchedProcess) -> ProcessExit:
     """Kill the rest of an ended member's process group, close its descriptor, and return how it ended."""
     try:
         # While the leader is an unreaped zombie, its pid and with it the group's id cannot belong to another process.
-        system_calls.require_child(watched.pidfd)
+        system_calls.require_child_process(watched.pidfd)
         signal_group(watched, signal.SIGKILL)
         pid, status, usage = os.wait4(watched.process.pid, os.WNOHANG)
     except ChildProcessError:
@@ -194,7 +194,7 @@ def rss_bytes(pid: int) -> int | None:
 def is_stopped(pid: int) -> bool:
     """Return whether a process is suspended (SIGSTOP, Ctrl+Z): it reacts to no signal but SIGKILL and SIGCONT."""
     try:
-        state, _ = proc_stat.read_state_and_start(pid)
+        state, _ = proc_stat.read_state_and_start_ticks(pid)
     except (FileNotFoundError, ProcessLookupError):
         return False
     return state == b"T"
@@ -226,8 +226,8 @@ def read_activity(process: ProcessId) -> ProcessActivity | None:
     return ProcessActivity(
         cpu_s=(int(fields[11]) + int(fields[12])) / _TICKS_PER_S,
         is_waiting_for_cpu_or_disk=fields[0] in _RUNNABLE_OR_BLOCKED_STATES,
-        is_blocked=fields[0] == b"D",
-        queued_s=proc_stat.read_run_queue_wait_s(f"/proc/{process.pid}"),
+        is_waiting_for_disk=fields[0] == b"D",
+        cpu_wait_s=proc_stat.read_run_queue_wait_s(f"/proc/{process.pid}"),
     )
 
 

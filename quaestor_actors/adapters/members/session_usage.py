@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from quaestor_actors.adapters.machine import proc_stat
 
-MIN_PERIOD_S = 0.3
+MIN_MEASUREMENT_PERIOD_S = 0.3
 """The shortest period to measure. Below it, the kernel's ticks of 10 ms make CPU time too coarse."""
 
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
@@ -44,7 +44,7 @@ class _ProcessSample:
     resident_pages: int
 
 
-class UsageMeter:
+class SessionUsageMeter:
     """Measures the CPU percentage and the memory of process sessions.
 
     A session is named by the pid of its leader. Each measurement is compared with the one before.
@@ -80,7 +80,7 @@ class UsageMeter:
     ) -> None:
         now = self._clock()
         period_s = None if self._measured_at is None else now - self._measured_at
-        if period_s is not None and period_s < MIN_PERIOD_S:
+        if period_s is not None and period_s < MIN_MEASUREMENT_PERIOD_S:
             return
         before, self._measured_at = self._ticks_by_process, now
         # Also of other processes: one of them may be a member the next time.
@@ -96,7 +96,7 @@ class UsageMeter:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SessionTotal:
+class SessionUsageTotal:
     """The CPU time and memory of all processes in one session together."""
 
     cpu_s: float
@@ -108,7 +108,7 @@ class SessionTotal:
     """
 
 
-class UsageTotals:
+class SessionTotalsMeter:
     """Adds up the CPU time of sessions, also that of children that have ended."""
 
     def __init__(self) -> None:
@@ -119,7 +119,7 @@ class UsageTotals:
         Each value has the session's ticks at the last measurement, and the ticks lost with ended processes.
         """
 
-    def measure(self, pids: Iterable[int]) -> dict[int, SessionTotal]:
+    def measure(self, pids: Iterable[int]) -> dict[int, SessionUsageTotal]:
         """Return the total CPU time and memory of the sessions that these pids lead, omitting ended ones."""
         found = {pid: members for pid, members in _group_by_session(pids, _sample_processes()).items() if members}
         counted = {}
@@ -130,7 +130,7 @@ class UsageTotals:
             counted[pid] = (ticks, vanished + max(0, before - ticks))
         self._ticks_by_leader = counted
         return {
-            pid: SessionTotal(
+            pid: SessionUsageTotal(
                 cpu_s=sum(counted[pid]) / _TICKS_PER_S,
                 memory_bytes=_PAGE_BYTES * sum(each.resident_pages for each in members),
             )

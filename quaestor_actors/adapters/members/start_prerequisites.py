@@ -14,7 +14,7 @@ from dataclasses import replace
 from quaestor_actors.adapters.members.launching import (
     describe_missing_interpreter,
     look_up_account,
-    pin_to_release,
+    pin_symlinks_to_release,
     require_responsive_paths,
 )
 from quaestor_actors.core.agent.launch import LaunchSpec, build_launch_spec
@@ -29,11 +29,11 @@ def locate_executable(spec: AgentSpec) -> AgentSpec:
 
     This applies if the program was not found when the configuration was read.
     """
-    found = next((place for place in spec.places if _is_usable(place)), spec.executable)
+    found = next((place for place in spec.places if _is_program_usable(place)), spec.executable)
     return spec if found == spec.executable else replace(spec, executable=found)
 
 
-def _is_usable(program: str) -> bool:
+def _is_program_usable(program: str) -> bool:
     with contextlib.suppress(UnresponsiveError):
         return not _find_program_error(program)
     return False
@@ -47,7 +47,7 @@ def describe_missing_prerequisite(spec: AgentSpec) -> str:
         if spec.missing_env_file is not None:
             paths.require_responsive(spec.missing_env_file)
             return f"there is no envFile {spec.missing_env_file}"
-        launch = pin_to_release(build_launch_spec(spec, next(iter(spec.members.values()))))
+        launch = pin_symlinks_to_release(build_launch_spec(spec, next(iter(spec.members.values()))))
         require_responsive_paths(launch)
         return (
             _find_program_error(launch.executable or "")

@@ -22,34 +22,34 @@ class FileChangeDispatcher:
 
     def __init__(self) -> None:
         """Create a dispatcher that has no readers yet."""
-        self._watch: OneShotFileWatch | None = None
+        self._file_watch: OneShotFileWatch | None = None
         self._paths_by_watch: dict[int, set[Path]] = {}
-        self._readers: set[ChangedFiles] = set()
+        self._readers: set[FileChangeSubscription] = set()
 
-    def add_reader(self, reader: ChangedFiles) -> None:
+    def add_reader(self, reader: FileChangeSubscription) -> None:
         """Register a reader, which is then notified of file changes until it is removed."""
-        if self._watch is None:
-            self._watch = OneShotFileWatch()
-            if self._watch.fd is not None:
-                asyncio.get_running_loop().add_reader(self._watch.fd, self._dispatch_changes)
+        if self._file_watch is None:
+            self._file_watch = OneShotFileWatch()
+            if self._file_watch.fd is not None:
+                asyncio.get_running_loop().add_reader(self._file_watch.fd, self._dispatch_changes)
         self._readers.add(reader)
 
-    def remove_reader(self, reader: ChangedFiles) -> None:
+    def remove_reader(self, reader: FileChangeSubscription) -> None:
         """Remove a reader, and close the inotify instance after the last one."""
         self._readers.discard(reader)
-        if not self._readers and self._watch is not None:
-            if self._watch.fd is not None:
-                asyncio.get_running_loop().remove_reader(self._watch.fd)
-            self._watch.close()
-            self._watch = None
+        if not self._readers and self._file_watch is not None:
+            if self._file_watch.fd is not None:
+                asyncio.get_running_loop().remove_reader(self._file_watch.fd)
+            self._file_watch.close()
+            self._file_watch = None
             self._paths_by_watch.clear()
 
     def watch_next_change(self, path: Path) -> bool:
         """Watch for a file's next change, or a directory's next new file; return whether that is possible."""
-        if self._watch is None:
+        if self._file_watch is None:
             return False
         try:
-            number = bounded.write_with_timeout(path, _add_watch, self._watch, path)
+            number = bounded.write_with_timeout(path, _add_watch, self._file_watch, path)
         except UnresponsiveError:
             return False
         if number is None:
@@ -58,9 +58,9 @@ class FileChangeDispatcher:
         return True
 
     def _dispatch_changes(self) -> None:
-        if self._watch is None:
+        if self._file_watch is None:
             return
-        numbers, is_incomplete = self._watch.read_triggered_watches()
+        numbers, is_incomplete = self._file_watch.read_triggered_watches()
         changed = {
             path
             for each in (list(self._paths_by_watch) if is_incomplete else numbers)
@@ -80,12 +80,12 @@ def _add_watch(watch: OneShotFileWatch, path: Path) -> int | None:
     return None if path.exists() else number
 
 
-class ChangedFiles:
+class FileChangeSubscription:
     """Tracks which of one reader's files and directories have changed since it last read them."""
 
     def __init__(self, changes: FileChangeDispatcher, paths: Iterable[Path]) -> None:
         """Start with all files counted as changed, because the reader has read none."""
-        self._changes = changes
+        self._dispatcher = changes
         self._paths = set(paths)
         self._changed_paths = set(self._paths)
         self._unwatched_paths: set[Path] = set()
@@ -118,7 +118,7 @@ class ChangedFiles:
         found, self._changed_paths = self._changed_paths, set()
         # The reader reads the files after this, so it misses no change.
         self._unwatched_paths -= found
-        self._unwatched_paths |= {path for path in found if not self._changes.watch_next_change(path)}
+        self._unwatched_paths |= {path for path in found if not self._dispatcher.watch_next_change(path)}
         return found
 
     def wake(self) -> None:
@@ -127,4 +127,4 @@ class ChangedFiles:
 
     def close(self) -> None:
         """Stop reporting changes to the reader."""
-        self._changes.remove_reader(self)
+        self._dispatcher.remove_reader(self)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from quaestor_actors.adapters.machine import inotify
 
-_CHANGE_EVENTS = inotify.MODIFY | inotify.ATTRIB | inotify.DELETE_SELF | inotify.MOVE_SELF
+_CHANGE_EVENT_MASK = inotify.MODIFY | inotify.ATTRIB | inotify.DELETE_SELF | inotify.MOVE_SELF
 """The inotify events that count as a change of a file.
 
 Removing an open file changes one of its attributes, the link count.
@@ -22,7 +22,7 @@ class OneShotFileWatch(inotify.Inotify):
 
     def watch_file(self, path: Path) -> int | None:
         """Watch a file for its next change; return the watch's number, or None on failure."""
-        return self.add_watch(path, _CHANGE_EVENTS | inotify.ONESHOT)
+        return self.add_watch(path, _CHANGE_EVENT_MASK | inotify.ONESHOT)
 
     def watch_directory(self, path: Path) -> int | None:
         """Watch a directory for the next file that is created or moved there.

@@ -15,11 +15,11 @@ from pathlib import Path
 
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
 from quaestor_actors.adapters.output.write_times import (
-    CLOCK_STEP_S,
-    MAX_CHECK_GAP_S,
-    MIN_TIME_STEP_S,
-    IndexHeader,
-    OffsetIndex,
+    CLOCK_JUMP_THRESHOLD_S,
+    MAX_LOG_CHECK_GAP_S,
+    MIN_INDEX_ENTRY_GAP_S,
+    WriteTimeIndex,
+    WriteTimeIndexHeader,
     build_index_path,
     read_boot_id_prefix,
     read_index_file,
@@ -27,11 +27,16 @@ from quaestor_actors.adapters.output.write_times import (
 )
 
 
-class LineTimes:
+class LogLineTimes:
     """The times of the lines in one log file, in seconds since the epoch by the current clock."""
 
     def __init__(
-        self, times_record: tuple[IndexHeader, OffsetIndex] | None, log: stat_result, *, is_live: bool, is_watched: bool
+        self,
+        times_record: tuple[WriteTimeIndexHeader, WriteTimeIndex] | None,
+        log: stat_result,
+        *,
+        is_live: bool,
+        is_watched: bool,
     ) -> None:
         """Load the write times of one log file from its index of sizes and times.
 
@@ -44,7 +49,7 @@ class LineTimes:
         self._boot_time, offset_index = _align_with_current_clock(times_record)
         if is_live and offset_index.sizes[-1] > log.st_size:
             # The log was emptied in this second.
-            offset_index = OffsetIndex(offset_index.times[:1], offset_index.sizes[:1])
+            offset_index = WriteTimeIndex(offset_index.times[:1], offset_index.sizes[:1])
         self._times, self._sizes = offset_index.times, offset_index.sizes
         indexed_size = offset_index.sizes[-1]
         if indexed_size > log.st_size:
@@ -58,11 +63,11 @@ class LineTimes:
     def _add_unindexed_tail(self, log: stat_result, *, was_watched: bool, is_live: bool) -> None:
         """Add an entry for the bytes that were written after the last entry of the index."""
         before = self._times[-1]
-        at = max(log.st_mtime - self._boot_time, before + MIN_TIME_STEP_S)
-        if was_watched and not is_live and at - before > MAX_CHECK_GAP_S:
+        at = max(log.st_mtime - self._boot_time, before + MIN_INDEX_ENTRY_GAP_S)
+        if was_watched and not is_live and at - before > MAX_LOG_CHECK_GAP_S:
             # This came during the rotation, and somebody has touched the file since.
-            at = before + MIN_TIME_STEP_S
-        if not was_watched and at - before > MAX_CHECK_GAP_S:
+            at = before + MIN_INDEX_ENTRY_GAP_S
+        if not was_watched and at - before > MAX_LOG_CHECK_GAP_S:
             self._times.append(at)
             self._sizes.append(log.st_size - 1)
         self._times.append(at)
@@ -105,7 +110,7 @@ class LineTimes:
 
 def load_line_times(
     log: Path, file: Path, status: stat_result, names: Iterable[Path], *, is_watched: bool
-) -> LineTimes:
+) -> LogLineTimes:
     """Return the times of the lines in a log, or in a rotated file of it.
 
     Args:
@@ -120,19 +125,23 @@ def load_line_times(
     for times_file in (own, *(build_index_path(name) for name in names if name != file)):
         source = read_index_header(times_file)
         if source is not None and source.inode == status.st_ino:
-            return LineTimes(read_index_file(times_file), status, is_live=file == log, is_watched=is_watched)
-    return LineTimes(None, status, is_live=file == log, is_watched=is_watched)
+            return LogLineTimes(read_index_file(times_file), status, is_live=file == log, is_watched=is_watched)
+    return LogLineTimes(None, status, is_live=file == log, is_watched=is_watched)
 
 
-def _align_with_current_clock(times_record: tuple[IndexHeader, OffsetIndex] | None) -> tuple[float, OffsetIndex]:
+def _align_with_current_clock(
+    times_record: tuple[WriteTimeIndexHeader, WriteTimeIndex] | None,
+) -> tuple[float, WriteTimeIndex]:
     """Return the boot time to which an index's times are relative, together with the index.
 
     The boot time is corrected if the wall clock has been set.
     """
     booted = time.time() - read_boot_clock()
     if times_record is None:
-        return booted, OffsetIndex(array("d", [-inf]), array("Q", [0]))
+        return booted, WriteTimeIndex(array("d", [-inf]), array("Q", [0]))
     source, offset_index = times_record
     # Do not follow every small correction of the clock: a line has the same time at each reading.
-    has_moved = source.boot_id_prefix == read_boot_id_prefix() and abs(booted - source.boot_time) > CLOCK_STEP_S
+    has_moved = (
+        source.boot_id_prefix == read_boot_id_prefix() and abs(booted - source.boot_time) > CLOCK_JUMP_THRESHOLD_S
+    )
     return booted if has_moved else source.boot_time, offset_index

@@ -10,12 +10,12 @@ from itertools import count
 from pathlib import Path
 from typing import BinaryIO
 
-from quaestor_actors.adapters.output.line_times import LineTimes, load_line_times
+from quaestor_actors.adapters.output.line_times import LogLineTimes, load_line_times
 from quaestor_actors.adapters.output.rotation import build_rotated_path
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import paths
 
-_BLOCK_BYTES = 65536
+_READ_BLOCK_BYTES = 65536
 """The number of bytes to read from a log at a time.
 
 A command may read the logs of a thousand members at once.
@@ -30,7 +30,7 @@ The time is in seconds since the epoch, or None if it is not known.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LineQuery:
+class LogLineQuery:
     """A query that selects lines of a log and of its rotated files."""
 
     count: int | None = None
@@ -52,7 +52,7 @@ class LineQuery:
     """Whether a supervisor watches the log now."""
     max_line_bytes: int = MAX_LINE_BYTES
     """The maximum length of a line in bytes. A longer line is returned in parts."""
-    block_bytes: int = _BLOCK_BYTES
+    block_bytes: int = _READ_BLOCK_BYTES
     """The number of bytes to read at a time, which stay in memory until their lines are consumed."""
 
     @property
@@ -68,10 +68,10 @@ class _FileRange:
     file: BinaryIO
     begin: int
     end: int
-    times: LineTimes | None
+    times: LogLineTimes | None
 
 
-def read_lines_in_order(path: Path, wanted: LineQuery) -> Iterator[TimedLines]:
+def read_lines_in_order(path: Path, wanted: LogLineQuery) -> Iterator[TimedLines]:
     """Yield the wanted lines of a log, the oldest first.
 
     Raises:
@@ -91,7 +91,7 @@ def read_inode(path: Path) -> int | None:
         return None
 
 
-def _find_file_ranges(path: Path, wanted: LineQuery, files: ExitStack) -> list[_FileRange]:
+def _find_file_ranges(path: Path, wanted: LogLineQuery, files: ExitStack) -> list[_FileRange]:
     """Return the byte ranges of the log files that hold the requested lines, the oldest first."""
     found: list[_FileRange] = []
     missing, remaining_bytes = wanted.count, None if wanted.max_bytes is None else wanted.max_bytes + 1
@@ -100,12 +100,12 @@ def _find_file_ranges(path: Path, wanted: LineQuery, files: ExitStack) -> list[_
         if missing == 0 or remaining_bytes == 0:
             break
         try:
-            file = files.enter_context(paths.open_regular(name))
+            file = files.enter_context(paths.open_regular_file(name))
             status = os.fstat(file.fileno())
             times = (
                 load_line_times(path, name, status, names, is_watched=wanted.is_watched) if wanted.needs_times else None
             )
-            first, last = _find_period_offsets(file, status.st_size, times, wanted)
+            first, last = _find_time_range_offsets(file, status.st_size, times, wanted)
             last = last if wanted.end is None or name != path else min(wanted.end, last)
             # The very last byte ends the last line. Do not count it as the end of an earlier one.
             begin, missing = _find_tail_start(file, first, last if found else last - 1, missing)
@@ -124,7 +124,9 @@ def _find_file_ranges(path: Path, wanted: LineQuery, files: ExitStack) -> list[_
     return found[::-1]
 
 
-def _find_period_offsets(file: BinaryIO, size: int, times: LineTimes | None, wanted: LineQuery) -> tuple[int, int]:
+def _find_time_range_offsets(
+    file: BinaryIO, size: int, times: LogLineTimes | None, wanted: LogLineQuery
+) -> tuple[int, int]:
     """Return the byte range of a log file that holds the lines of the requested period of time."""
     if times is None or (wanted.since is None and wanted.until is None):
         return 0, size
@@ -139,7 +141,7 @@ def _find_line_start(file: BinaryIO, offset: int) -> int:
     """Return the start of the line that contains an offset."""
     end = offset
     while end > 0 and offset - end < MAX_LINE_BYTES:
-        begin = max(0, end - _BLOCK_BYTES)
+        begin = max(0, end - _READ_BLOCK_BYTES)
         file.seek(begin)
         if (line_end := file.read(end - begin).rfind(b"\n")) >= 0:
             return begin + line_end + 1
@@ -155,7 +157,7 @@ def _find_tail_start(file: BinaryIO, first: int, end: int, missing: int | None) 
     if missing is None:
         return first, None
     while end > first:
-        begin = max(first, end - _BLOCK_BYTES)
+        begin = max(first, end - _READ_BLOCK_BYTES)
         file.seek(begin)
         block = file.read(end - begin)
         lines = block.count(b"\n")

@@ -11,7 +11,7 @@ from functools import lru_cache
 from itertools import islice
 from pathlib import Path
 
-from quaestor_actors.adapters.output.log_parts import LineQuery, build_read_error, read_inode, read_lines_in_order
+from quaestor_actors.adapters.output.log_parts import LogLineQuery, build_read_error, read_inode, read_lines_in_order
 from quaestor_actors.adapters.output.rotation import build_rotated_path
 from quaestor_actors.core.member.last_error import find_error_line
 from quaestor_actors.core.member_name import MemberName
@@ -24,7 +24,7 @@ TimedLine = tuple[float | None, bytes]
 The time is in seconds since the epoch, or None if it is not known.
 """
 
-_BLOCK_BYTES = 65536
+_READ_BLOCK_BYTES = 65536
 MAX_READ_BYTES = 4 << 20
 """The maximum number of bytes that one call reads from a log file.
 
@@ -32,11 +32,11 @@ The next calls read the rest.
 """
 _MAX_PARTIAL_LINE_BYTES = 1 << 20
 """The length up to which an unfinished line is held back. It may travel to another host and back."""
-_MAX_ROTATION_S = 5.0
+_MAX_ROTATION_DURATION_S = 5.0
 """The seconds after which a log rotation has certainly truncated the log file."""
-_TAIL_BYTES = 8192
+_EXCERPT_TAIL_BYTES = 8192
 """The number of bytes that `read_log_excerpt` reads from the end of a file."""
-_STACK_BYTES = 32768
+_ERROR_SEARCH_TAIL_BYTES = 32768
 """The number of bytes at the end of a log in which `read_last_error` searches for an error.
 
 An error may be above a long stack trace.
@@ -48,9 +48,9 @@ _MAX_EXCERPT_CHARS = 500
 
 The status of thousands of failing members must fit one message.
 """
-_MAX_FOREIGN_LINES = 10
+_MAX_OTHER_PROCESS_LINES = 10
 """The maximum number of another process's lines that may follow an error in a shared file."""
-_SEPARATOR = " | "
+_EXCERPT_LINE_SEPARATOR = " | "
 _ELLIPSIS = "…"
 _TERMINAL_SEQUENCE = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)?|[ -/]*[0-~])")
 """The pattern of terminal escape sequences (ECMA-48), such as colours and window titles."""
@@ -82,7 +82,7 @@ def read_log_excerpt(
     until: int | None = None,
     count: int = 3,
     max_chars: int = _MAX_EXCERPT_CHARS,
-    separator: str = _SEPARATOR,
+    separator: str = _EXCERPT_LINE_SEPARATOR,
     mask: Callable[[str], str] = str,
 ) -> str:
     """Return the last lines that were written to a file since it had a certain size, as one printable line.
@@ -103,7 +103,7 @@ def read_log_excerpt(
     Returns:
         The lines, oldest first; empty if there are none or the file cannot be read.
     """
-    pieces = _try_read_tail(path, since, until, _TAIL_BYTES)
+    pieces = _try_read_tail(path, since, until, _EXCERPT_TAIL_BYTES)
     # Hundreds of members may end together, so this handles only the lines that will be shown.
     cleaned = (_make_printable(mask(_truncate_line(piece, _MAX_LINE_CHARS))) for piece in reversed(pieces) if piece)
     masked_lines = (mask(line) for line in cleaned if line.strip(_ELLIPSIS))
@@ -131,10 +131,10 @@ def read_last_error(
     """
     lines = [
         _TERMINAL_SEQUENCE.sub("", _truncate_line(line, _MAX_LINE_CHARS))
-        for line in _try_read_tail(path, since, until, _STACK_BYTES)
+        for line in _try_read_tail(path, since, until, _ERROR_SEARCH_TAIL_BYTES)
     ]
     error = find_error_line(lines)
-    for foreign in range(1, min(len(lines), _MAX_FOREIGN_LINES + 1) if is_shared and not error else 0):
+    for foreign in range(1, min(len(lines), _MAX_OTHER_PROCESS_LINES + 1) if is_shared and not error else 0):
         if error := find_error_line(lines[:-foreign]):
             break
     return _join_lines([mask(_make_printable(mask(error)))], max_chars)
@@ -149,7 +149,7 @@ def _try_read_tail(path: Path, since: int, until: int | None, max_bytes: int) ->
 
 
 def _read_tail(path: Path, since: int, until: int | None, max_bytes: int) -> list[str]:
-    with paths.open_regular(path) as file:
+    with paths.open_regular_file(path) as file:
         size = os.fstat(file.fileno()).st_size
         end = size if until is None else min(size, until)
         begin = since if since <= end else 0
@@ -178,7 +178,7 @@ def _make_printable(text: str) -> str:
     return " ".join(_REPLACEMENT_CHARACTER_RUN.sub("\ufffd", plain).split())
 
 
-def _join_lines(newest_first: list[str], max_chars: int, separator: str = _SEPARATOR) -> str:
+def _join_lines(newest_first: list[str], max_chars: int, separator: str = _EXCERPT_LINE_SEPARATOR) -> str:
     """Join as many of the newest lines as fit into `max_chars`.
 
     The very last line is shortened if it does not fit.
@@ -222,7 +222,7 @@ def iter_last_line_batches(
     Raises:
         OperationError: a file cannot be read.
     """
-    return (lines for _, lines in read_lines_in_order(path, LineQuery(count=wanted, end=end, max_bytes=max_bytes)))
+    return (lines for _, lines in read_lines_in_order(path, LogLineQuery(count=wanted, end=end, max_bytes=max_bytes)))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -239,7 +239,7 @@ class OutputPosition(WireMessage):
     """The number of bytes that were read of the newest rotated file."""
 
 
-class OutputFollower:
+class LogTailReader:
     """Reads new lines of a member's log file, across rotations and restarts of the member.
 
     A rotation copies the content to `NAME.1` and truncates the file. The follower then reads the rest in `NAME.1`, or
@@ -267,11 +267,11 @@ class OutputFollower:
         self.start_offset = position.offset
         self.position = position
         """The current position in the log, from which another reader can continue."""
-        self.is_behind = False
+        self.has_unread_output = False
         """Whether the last call of `read_new_lines` left some output unread."""
         self.has_missed_lines = False
         """Whether lines were lost before those that `read_new_lines` last returned."""
-        self.written_at = 0.0
+        self.last_write_at = 0.0
         """The time of the log's last write as of the last read, in seconds since the epoch."""
 
     def read_new_lines(self) -> list[bytes]:
@@ -281,7 +281,7 @@ class OutputFollower:
         data, offset, rotated_end = at.rest, at.offset, at.rotated_end
         # During a rotation, the newest rotated file has no name for a moment.
         rotated = read_inode(self._rotated_path) or at.rotated
-        # A user has renamed the file, and `OutputFile` has restored its name: the content is in a copy now.
+        # A user has renamed the file, and `MemberLogFile` has restored its name: the content is in a copy now.
         is_name_restored = at.rotated is not None and rotated != at.rotated == read_inode(self._path)
         if is_name_restored and not at.is_rotating:
             # This call may have come before the copy was complete.
@@ -294,29 +294,29 @@ class OutputFollower:
                 self.position = OutputPosition(
                     offset=0, rotated=read_inode(build_rotated_path(self._path, max(2, number)))
                 )
-                self.has_missed_lines = self.is_behind = True
+                self.has_missed_lines = self.has_unread_output = True
                 return []
             if number > 1:
                 return self._read_from_older_file(number, at)
-            is_over = is_name_restored or self._was_emptied()
+            is_over = is_name_restored or self._was_log_truncated()
             begin = rotated_end if is_name_restored else offset
             missed = _read_at_offset(self._rotated_path, begin, max_bytes=self._max_read_bytes)
             data += missed
             if len(missed) == self._max_read_bytes or not is_over:
-                self.is_behind = len(missed) == self._max_read_bytes
+                self.has_unread_output = len(missed) == self._max_read_bytes
                 return self._consume_rotated_part(data, begin + len(missed), is_name_restored=is_name_restored)
             offset, rotated_end = 0, begin + len(missed)
         elif _read_size(self._path) < offset:
             # The file was truncated without a copy of its content.
             offset = 0
         new = _read_at_offset(self._path, offset, max_bytes=self._max_read_bytes)
-        self.written_at = _read_mtime(self._path)
-        self.is_behind = len(new) == self._max_read_bytes
+        self.last_write_at = _read_mtime(self._path)
+        self.has_unread_output = len(new) == self._max_read_bytes
         lines, rest = self._split_whole_lines(data + new)
         self.position = OutputPosition(offset=offset + len(new), rotated=rotated, rest=rest, rotated_end=rotated_end)
         return lines
 
-    def _was_emptied(self) -> bool:
+    def _was_log_truncated(self) -> bool:
         """Return whether a rotation has already truncated the log, which is its last step."""
         try:
             copy = self._rotated_path.stat()
@@ -325,11 +325,11 @@ class OutputFollower:
         if _read_size(self._path) < copy.st_size:
             return True
         # A busy member has soon written as much again. Before, the file begins with the content of the copy.
-        begin = max(0, copy.st_size - _TAIL_BYTES)
+        begin = max(0, copy.st_size - _EXCERPT_TAIL_BYTES)
         ends = {
             _read_at_offset(path, begin, max_bytes=copy.st_size - begin) for path in (self._path, self._rotated_path)
         }
-        return len(ends) > 1 or time.time() - copy.st_ctime > _MAX_ROTATION_S
+        return len(ends) > 1 or time.time() - copy.st_ctime > _MAX_ROTATION_DURATION_S
 
     def _find_rotation_number(self, at: OutputPosition) -> tuple[int, bool]:
         """Return the number of the rotated file that a position is in now, and whether that content is gone."""
@@ -344,11 +344,11 @@ class OutputFollower:
         """Return lines of a file that was rotated more than once. The next call continues after them."""
         path = build_rotated_path(self._path, number)
         new, inode = _read_at_offset(path, at.offset, max_bytes=self._max_read_bytes), read_inode(path)
-        self.is_behind = True
+        self.has_unread_output = True
         if self._find_rotation_number(at) != (number, False):
             # The files were renamed meanwhile.
             return []
-        self.written_at = _read_mtime(path)
+        self.last_write_at = _read_mtime(path)
         lines, rest = self._split_whole_lines(at.rest + new)
         if len(new) == self._max_read_bytes:
             self.position = replace(at, offset=at.offset + len(new), rest=rest)
@@ -358,7 +358,7 @@ class OutputFollower:
 
     def _consume_rotated_part(self, data: bytes, end: int, *, is_name_restored: bool) -> list[bytes]:
         """Split data from the newest rotated file into lines, and advance the position past them."""
-        self.written_at = _read_mtime(self._rotated_path)
+        self.last_write_at = _read_mtime(self._rotated_path)
         lines, rest = self._split_whole_lines(data)
         at = replace(self.position, rest=rest, is_rotating=True)
         self.position = replace(at, rotated_end=end) if is_name_restored else replace(at, offset=end)
@@ -389,7 +389,7 @@ def _read_size(path: Path) -> int:
 
 def _find_end_of_last_line(path: Path) -> int:
     size = _read_size(path)
-    begin = max(0, size - _BLOCK_BYTES)
+    begin = max(0, size - _READ_BLOCK_BYTES)
     data = _read_at_offset(path, begin)
     # Do not wait for the end of a line that is longer than a block.
     return begin + (data.rfind(b"\n") + 1 if b"\n" in data or not begin else len(data))
@@ -397,7 +397,7 @@ def _find_end_of_last_line(path: Path) -> int:
 
 def _read_at_offset(path: Path, offset: int, *, max_bytes: int = MAX_READ_BYTES) -> bytes:
     try:
-        with paths.open_regular(path) as file:
+        with paths.open_regular_file(path) as file:
             file.seek(offset)
             return file.read(max_bytes)
     except FileNotFoundError:

@@ -27,8 +27,8 @@ from quaestor_actors.util.atomic_file import PRIVATE_MODE
 from quaestor_actors.util.bounded import UnresponsiveError
 
 _OUTPUT_FDS = (1, 2)
-_CHECKS_UNTIL_QUIET = 10
-_CHECKS_UNTIL_IDLE = 2
+_CHECKS_UNTIL_NO_RECENT_OUTPUT = 10
+_UNCHANGED_CHECKS_UNTIL_IDLE = 2
 _MAX_RECOVERED_BYTES = 65536
 """The maximum bytes to recover from a log that was removed while no supervisor ran.
 
@@ -39,7 +39,7 @@ _REMOVED_LOG_ADVICE = (
     "instead of removing it, and use copytruncate in logrotate"
 )
 
-LOG_IN_MEMORY = "log in memory"
+LOG_IN_MEMORY_LABEL = "log in memory"
 """The label for a log file that could not be opened when the member started."""
 _IN_MEMORY_ADVICE = "until the member is restarted, its output waits in memory, and is moved there as soon as possible"
 _TRANSIENT_ERRNOS = frozenset(
@@ -77,26 +77,26 @@ def open_output(path: Path) -> int:
     except OSError as error:
         if error.errno not in _TRANSIENT_ERRNOS:
             raise
-    return open_in_memory(path)
+    return open_memory_log_buffer(path)
 
 
 def _open_to_append(path: Path) -> int:
-    descriptor = os.open(path, rotation.WRITE_FLAGS | os.O_APPEND | os.O_CREAT, PRIVATE_MODE)
+    descriptor = os.open(path, rotation.LOG_OPEN_FLAGS | os.O_APPEND | os.O_CREAT, PRIVATE_MODE)
     os.set_blocking(descriptor, True)
     return descriptor
 
 
-def open_own_output(path: Path) -> int:
+def open_quaestor_process_log(path: Path) -> int:
     """Open the log of one of quaestor's own processes, or a file in memory if the log is remote.
 
     Otherwise this works like `open_output`.
 
     Closing a file waits for its server. So with such a file open, they could not start or end while that is away.
     """
-    return open_in_memory(path) if mounts.is_remote(path.parent) else open_output(path)
+    return open_memory_log_buffer(path) if mounts.is_remote(path.parent) else open_output(path)
 
 
-def open_in_memory(path: Path) -> int:
+def open_memory_log_buffer(path: Path) -> int:
     """Open a file in memory that buffers the output for a log."""
     held = system_calls.memfd_create(path.name)
     fcntl.fcntl(held, fcntl.F_SETFL, os.O_APPEND)
@@ -113,7 +113,7 @@ class LogFileProblem:
     """A sentence that explains the problem to the user."""
 
 
-class OutputFile:
+class MemberLogFile:
     """The log file of one process of a member."""
 
     def __init__(self, path: Path, process: ProcessId, found: os.stat_result | None = None) -> None:
@@ -126,10 +126,10 @@ class OutputFile:
 
         For a removed file, it is the offset from which output is moved.
         """
-        self._is_at_path = False
-        self.is_quiet = False
+        self._is_output_at_log_path = False
+        self.has_no_recent_output = False
         """Whether the process has written nothing for a while."""
-        self._unchanged_checks = 0
+        self._unchanged_check_count = 0
         """The number of checks in a row that have found no new output."""
         self._write_times = WriteTimeRecorder(path, found)
         self._close_lock = threading.Lock()
@@ -152,15 +152,15 @@ class OutputFile:
         try:
             return bounded.write_with_timeout(self._path, self._check_file_blocking)
         except OSError as error:
-            self._is_at_path = False
-            self._limit_memory()
+            self._is_output_at_log_path = False
+            self._truncate_oversized_buffer()
             raise LogRotationError(self._path, error.strerror or "") from error
 
-    def _limit_memory(self) -> None:
+    def _truncate_oversized_buffer(self) -> None:
         link = Path(f"/proc/{self._process.pid}/fd/{_OUTPUT_FDS[0]}")
         # The process may have ended, or belong to another user.
         with contextlib.suppress(OSError):
-            if _is_in_memory(link.readlink(), self._path) and link.stat().st_size > _MAX_BUFFERED_BYTES:
+            if _is_memory_buffer_of_log(link.readlink(), self._path) and link.stat().st_size > _MAX_BUFFERED_BYTES:
                 os.truncate(link, 0)
 
     def _check_file_blocking(self) -> LogFileProblem | None:
@@ -169,12 +169,12 @@ class OutputFile:
             removed = None if self._unlinked_fd is None else os.dup(self._unlinked_fd)
         try:
             if removed is not None:
-                move_output(removed, self._path, self._size)
+                move_unlinked_output(removed, self._path, self._size)
                 self._size = 0
                 self._write_times.record_write(self._path.stat())
                 return None
-            self._is_at_path = self._check_path_and_size()
-            return None if self._is_at_path else self._recover_output()
+            self._is_output_at_log_path = self._check_path_and_size()
+            return None if self._is_output_at_log_path else self._recover_output()
         except OSError as error:
             if removed is not None and os.fstat(removed).st_size > _MAX_BUFFERED_BYTES:
                 os.ftruncate(removed, 0)
@@ -197,7 +197,7 @@ class OutputFile:
 
     def _has_content(self, buffered_output_path: Path) -> bool:
         with contextlib.suppress(OSError):
-            is_in_memory = _is_in_memory(buffered_output_path.readlink(), self._path)
+            is_in_memory = _is_memory_buffer_of_log(buffered_output_path.readlink(), self._path)
             return (
                 buffered_output_path.stat()
                 if is_in_memory
@@ -206,9 +206,13 @@ class OutputFile:
         return False
 
     @property
-    def idle_state(self) -> tuple[int, int] | None:
+    def idle_inode_and_size(self) -> tuple[int, int] | None:
         """The inode and size of a log that needs no polling until it changes, or None if it still does."""
-        is_done = self._is_at_path and self._unchanged_checks >= _CHECKS_UNTIL_IDLE and not self._write_times.is_behind
+        is_done = (
+            self._is_output_at_log_path
+            and self._unchanged_check_count >= _UNCHANGED_CHECKS_UNTIL_IDLE
+            and not self._write_times.has_failed_index_write
+        )
         return (self._inode[1], self._size) if is_done and self._inode is not None else None
 
     def rotate(self, *, max_bytes: int, files: int) -> bool:
@@ -217,7 +221,7 @@ class OutputFile:
         Raises:
             LogRotationError: the file cannot be rotated, and is unchanged.
         """
-        if self._is_at_path and self._size < max_bytes:
+        if self._is_output_at_log_path and self._size < max_bytes:
             return False
         try:
             return bounded.write_with_timeout(self._path, self._rotate, max_bytes, files)
@@ -246,12 +250,12 @@ class OutputFile:
         except FileNotFoundError:
             named = None
         if named is None or self._inode != (named.st_dev, named.st_ino):
-            self.is_quiet, self._unchanged_checks = False, 0
+            self.has_no_recent_output, self._unchanged_check_count = False, 0
             return False
-        self._unchanged_checks = self._unchanged_checks + 1 if self._size == named.st_size else 0
-        self.is_quiet = self._unchanged_checks >= _CHECKS_UNTIL_QUIET
+        self._unchanged_check_count = self._unchanged_check_count + 1 if self._size == named.st_size else 0
+        self.has_no_recent_output = self._unchanged_check_count >= _CHECKS_UNTIL_NO_RECENT_OUTPUT
         self._size = named.st_size
-        if self._unchanged_checks == 0 or self._write_times.is_behind:
+        if self._unchanged_check_count == 0 or self._write_times.has_failed_index_write:
             self._write_times.record_write(named)
         return True
 
@@ -276,10 +280,10 @@ class OutputFile:
         if self._check_path_and_size():
             os.close(written)
             return None
-        if _is_in_memory(name, self._path):
+        if _is_memory_buffer_of_log(name, self._path):
             self._unlinked_fd, self._size = written, 0
             return LogFileProblem(
-                LOG_IN_MEMORY, f"{self._path} could not be written when the member started: {_IN_MEMORY_ADVICE}"
+                LOG_IN_MEMORY_LABEL, f"{self._path} could not be written when the member started: {_IN_MEMORY_ADVICE}"
             )
         if not _is_same_file(name, status):
             self._unlinked_fd = written
@@ -288,7 +292,7 @@ class OutputFile:
             )
         try:
             self._write_times.record_write(status)
-            _restore_name(written, name, self._path)
+            _restore_log_name(written, name, self._path)
             self._write_times.on_log_emptied(is_moved=name == rotation.build_rotated_path(self._path, 1))
         finally:
             os.close(written)
@@ -300,7 +304,7 @@ class OutputFile:
             link = f"/proc/{self._process.pid}/fd/{number}"
             try:
                 name = Path(os.readlink(link))  # noqa: PTH115 - the link may lead nowhere
-                if not _is_in_memory(name, self._path) and not mounts.is_on_same_mount(
+                if not _is_memory_buffer_of_log(name, self._path) and not mounts.is_on_same_mount(
                     self._process.pid, number, self._path
                 ):
                     # The program has redirected it, or its file system was unmounted. That may not answer.
@@ -341,10 +345,12 @@ def writes_to_removed_file(path: Path, process: ProcessId) -> bool:
 
 def _matches_log_path(name: Path, path: Path) -> bool:
     """Return whether the name of an open file in /proc is, or begins with, a member's log path."""
-    return _is_in_memory(name, path) or (name.name.startswith(path.name) and name.parent == path.parent.resolve())
+    return _is_memory_buffer_of_log(name, path) or (
+        name.name.startswith(path.name) and name.parent == path.parent.resolve()
+    )
 
 
-def _is_in_memory(name: Path, path: Path) -> bool:
+def _is_memory_buffer_of_log(name: Path, path: Path) -> bool:
     return name == Path(f"/memfd:{path.name} (deleted)")
 
 
@@ -355,11 +361,11 @@ def _is_same_file(name: Path, status: os.stat_result) -> bool:
         return False
 
 
-def move_output(removed: int, path: Path, start: int = 0) -> None:
+def move_unlinked_output(removed: int, path: Path, start: int = 0) -> None:
     """Move the content of an unlinked file, from `start` on, to the file that is at its path now."""
     if os.fstat(removed).st_size == 0:
         return
-    target = os.open(path, rotation.WRITE_FLAGS | os.O_CREAT, PRIVATE_MODE)
+    target = os.open(path, rotation.LOG_OPEN_FLAGS | os.O_CREAT, PRIVATE_MODE)
     try:
         end = os.lseek(target, 0, os.SEEK_END)
         try:
@@ -373,10 +379,10 @@ def move_output(removed: int, path: Path, start: int = 0) -> None:
         os.close(target)
 
 
-def _restore_name(renamed: int, name: Path, path: Path) -> None:
+def _restore_log_name(renamed: int, name: Path, path: Path) -> None:
     """Rename a renamed log back to its path and empty it, leaving a copy under the other name."""
     kept = name.with_name(f"{name.name}.new")
-    flags = rotation.WRITE_FLAGS | os.O_CREAT | os.O_TRUNC
+    flags = rotation.LOG_OPEN_FLAGS | os.O_CREAT | os.O_TRUNC
     target = os.open(kept, flags, PRIVATE_MODE)
     try:
         copied = rotation.copy_content(renamed, target)

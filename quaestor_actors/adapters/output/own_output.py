@@ -15,7 +15,7 @@ from typing import TextIO, cast
 
 from quaestor_actors.util import bounded
 
-MAX_PENDING_TEXTS = 10_000
+MAX_PENDING_WRITES = 10_000
 """The maximum number of writes that are queued while the stream is blocked.
 
 Older ones are dropped.
@@ -41,8 +41,8 @@ def wrap_nonblocking(stream: TextIO, *, keep_file: Callable[[], None] = lambda: 
 class _NonBlockingStream(io.TextIOBase):
     def __init__(self, stream: TextIO, keep_file: Callable[[], None]) -> None:
         self._stream = stream
-        self._keep_file = keep_file
-        self._pending_texts: deque[str] = deque(maxlen=MAX_PENDING_TEXTS)
+        self._maintain_log_file = keep_file
+        self._pending_texts: deque[str] = deque(maxlen=MAX_PENDING_WRITES)
         self._writer_lock = threading.Lock()
         self._pid = os.getpid()
 
@@ -51,7 +51,7 @@ class _NonBlockingStream(io.TextIOBase):
         if self._pid != os.getpid():
             # The parent writes what waited at the fork.
             self._pending_texts, self._writer_lock, self._pid = (
-                deque(maxlen=MAX_PENDING_TEXTS),
+                deque(maxlen=MAX_PENDING_WRITES),
                 threading.Lock(),
                 os.getpid(),
             )
@@ -63,10 +63,10 @@ class _NonBlockingStream(io.TextIOBase):
     def _write_pending_texts(self) -> None:
         while True:
             try:
-                self._keep_file()
+                self._maintain_log_file()
                 while self._pending_texts:
                     self._write_now(self._pending_texts.popleft())
-                self._keep_file()
+                self._maintain_log_file()
             finally:
                 self._writer_lock.release()
             if not self._pending_texts or not self._writer_lock.acquire(blocking=False):

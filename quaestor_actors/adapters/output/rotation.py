@@ -13,14 +13,14 @@ from pathlib import Path
 from quaestor_actors.errors import QuaestorError
 from quaestor_actors.util import paths
 from quaestor_actors.util.atomic_file import PRIVATE_MODE
-from quaestor_actors.util.bounded import NO_ANSWER
+from quaestor_actors.util.bounded import NO_ANSWER_MESSAGE
 
-WRITE_FLAGS = os.O_WRONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
+LOG_OPEN_FLAGS = os.O_WRONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 """The `os.open` flags for writing a file in the log directory.
 
 With them no link is followed, and a pipe of that name does not block.
 """
-_MIN_KEPT_BYTES = 1_000_000
+_MIN_ROTATED_FILE_BYTES = 1_000_000
 """The minimum bytes of each rotated file that are kept, however small the limit is."""
 _MAX_CATCH_UP_PASSES = 16
 _MAX_CATCH_UP_BYTES = 16 << 20
@@ -36,7 +36,7 @@ class LogRotationError(QuaestorError):
     def __init__(self, path: Path, cause: str) -> None:
         """Store the file and the system's error message."""
         remedy = "; free some space and let this user write to its directory, or lower maxBytes or files"
-        super().__init__(f"cannot rotate {path}: {cause}{'' if cause == NO_ANSWER else remedy}")
+        super().__init__(f"cannot rotate {path}: {cause}{'' if cause == NO_ANSWER_MESSAGE else remedy}")
         self.path = path
         self.cause = cause
 
@@ -88,8 +88,8 @@ def rotate(path: Path, *, max_bytes: int, files: int) -> bool:
                 return False
             if files > 0:
                 # One more than there are files, because each is a little larger than the limit.
-                max_total_bytes = (files + 1) * max(max_bytes, _MIN_KEPT_BYTES)
-                _move_content(path, source, files, max_total_bytes=max_total_bytes)
+                max_total_bytes = (files + 1) * max(max_bytes, _MIN_ROTATED_FILE_BYTES)
+                _copy_to_rotated_file(path, source, files, max_total_bytes=max_total_bytes)
                 _delete_oldest_files(path, files, max_total_bytes=max_total_bytes)
             os.ftruncate(source, 0)
         finally:
@@ -99,14 +99,14 @@ def rotate(path: Path, *, max_bytes: int, files: int) -> bool:
     return True
 
 
-def _move_content(path: Path, source: int, files: int, *, max_total_bytes: int) -> None:
+def _copy_to_rotated_file(path: Path, source: int, files: int, *, max_total_bytes: int) -> None:
     """Copy the last `max_total_bytes` bytes of a log to `NAME.1`, after renaming the older files.
 
     All output that arrives until this returns is copied, too.
     """
     unfinished = path.with_name(f"{path.name}.new")
     _empty_oldest_file(path, files)
-    copy = os.open(unfinished, WRITE_FLAGS | os.O_CREAT | os.O_TRUNC, PRIVATE_MODE)
+    copy = os.open(unfinished, LOG_OPEN_FLAGS | os.O_CREAT | os.O_TRUNC, PRIVATE_MODE)
     try:
         try:
             copied = copy_content(source, copy, max(0, os.fstat(source).st_size - max_total_bytes))

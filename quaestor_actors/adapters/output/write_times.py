@@ -22,34 +22,34 @@ from math import inf
 from pathlib import Path
 
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock, read_boot_id
-from quaestor_actors.adapters.output.rotation import WRITE_FLAGS, build_rotated_path
+from quaestor_actors.adapters.output.rotation import LOG_OPEN_FLAGS, build_rotated_path
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.atomic_file import write_atomically
 from quaestor_actors.util.bounded import UnresponsiveError
 
-MAX_CHECK_GAP_S = 10.0
+MAX_LOG_CHECK_GAP_S = 10.0
 """The longest normal gap between two checks of a log's size, in seconds.
 
 After a longer gap, only the last line gets a time.
 """
-_INDEX_ENTRY = struct.Struct("=dQ")
+_INDEX_ENTRY_LAYOUT = struct.Struct("=dQ")
 """The binary layout of an index entry: the seconds since boot, and the log's size at that time."""
-_HEADER = struct.Struct("=Qd16s")
+_INDEX_HEADER_LAYOUT = struct.Struct("=Qd16s")
 """The binary layout of the index header: the log's inode, the boot time and a prefix of the boot id.
 
 The boot time is in seconds since the epoch.
 """
-_MIN_ENTRY_LIMIT = 1024
-_LOG_BYTES_PER_ENTRY = 512
-_MAX_ENTRY_LIMIT = 16384
+_MIN_INDEX_CAPACITY = 1024
+_LOG_BYTES_PER_INDEX_ENTRY = 512
+_MAX_INDEX_CAPACITY = 16384
 """The maximum number of entries in the index of write times, however large its log is.
 
 An index may take a thirtieth of the size of its log, but at least 16 kB and at most 256 kB.
 """
-_THINNING_SPREAD = 1024
-CLOCK_STEP_S = 0.5
+_THINNING_JITTER_STEPS = 1024
+CLOCK_JUMP_THRESHOLD_S = 0.5
 """The shift of the boot time, in seconds, above which the wall clock counts as having been set."""
-MIN_TIME_STEP_S = 1e-6
+MIN_INDEX_ENTRY_GAP_S = 1e-6
 """The minimum seconds between the times of two index entries.
 
 Only a pair of entries that encloses lines of unknown time has the same time twice.
@@ -62,7 +62,7 @@ def build_index_path(log: Path) -> Path:
 
 
 @dataclass(frozen=True, slots=True)
-class IndexHeader:
+class WriteTimeIndexHeader:
     """The header of an index of write times, which identifies the log and the boot."""
 
     inode: int
@@ -73,11 +73,11 @@ class IndexHeader:
 
     def to_bytes(self) -> bytes:
         """Return the header as it is stored in the file."""
-        return _HEADER.pack(self.inode, self.boot_time, self.boot_id_prefix)
+        return _INDEX_HEADER_LAYOUT.pack(self.inode, self.boot_time, self.boot_id_prefix)
 
 
 @dataclass(slots=True)
-class OffsetIndex:
+class WriteTimeIndex:
     """An index of the sizes that a log had at certain times, which tells when lines were written.
 
     Lines that end between two sizes have the later time.
@@ -93,18 +93,18 @@ class OffsetIndex:
 
     def to_bytes(self) -> bytes:
         """Return the entries as they are stored in the file."""
-        data = bytearray(len(self.times) * _INDEX_ENTRY.size)
+        data = bytearray(len(self.times) * _INDEX_ENTRY_LAYOUT.size)
         memoryview(data).cast("d")[0::2] = memoryview(self.times)
         memoryview(data).cast("Q")[1::2] = memoryview(self.sizes)
         return bytes(data)
 
-    def thin_out(self, now: float, max_entries: int) -> OffsetIndex:
+    def thin_out(self, now: float, max_entries: int) -> WriteTimeIndex:
         """Return a copy with at most `max_entries` entries. Older lines get less exact times."""
         share = 2 / max_entries
         while len(kept := self._select_positions_to_keep(now, share)) > max_entries and share < 1:
             share *= 1.3
         kept = kept[-max_entries:]
-        return OffsetIndex(
+        return WriteTimeIndex(
             array("d", [self.times[each] for each in kept]), array("Q", [self.sizes[each] for each in kept])
         )
 
@@ -126,51 +126,55 @@ class OffsetIndex:
         return kept[::-1]
 
 
-def read_index_header(index_file: Path) -> IndexHeader | None:
+def read_index_header(index_file: Path) -> WriteTimeIndexHeader | None:
     """Return the header of an index file; None if the file is missing or cannot be read."""
     try:
-        with paths.open_regular(index_file) as file:
-            return _parse_header(file.read(_HEADER.size))
+        with paths.open_regular_file(index_file) as file:
+            return _parse_header(file.read(_INDEX_HEADER_LAYOUT.size))
     except OSError:
         return None
 
 
-def read_index_file(index_file: Path) -> tuple[IndexHeader, OffsetIndex] | None:
+def read_index_file(index_file: Path) -> tuple[WriteTimeIndexHeader, WriteTimeIndex] | None:
     """Return the header and all entries of an index file; None if it is missing or cannot be read."""
     try:
-        data = paths.read_regular(index_file)
+        data = paths.read_regular_file(index_file)
     except OSError:
         return None
-    source, count = _parse_header(data), (len(data) - _HEADER.size) // _INDEX_ENTRY.size
+    source, count = _parse_header(data), (len(data) - _INDEX_HEADER_LAYOUT.size) // _INDEX_ENTRY_LAYOUT.size
     if source is None or count == 0:
         return None
-    body = data[_HEADER.size : _HEADER.size + count * _INDEX_ENTRY.size]
+    body = data[_INDEX_HEADER_LAYOUT.size : _INDEX_HEADER_LAYOUT.size + count * _INDEX_ENTRY_LAYOUT.size]
     times, sizes = array("d", body)[0::2], array("Q", body)[1::2]
     while len(sizes) > 1 and sizes[-1] == 0:
         # The machine lost its power before the disk had these entries.
         del times[-1], sizes[-1]
-    return source, OffsetIndex(times, sizes)
+    return source, WriteTimeIndex(times, sizes)
 
 
-def _read_last_entry(index_file: Path) -> tuple[IndexHeader, int, tuple[float, int]] | None:
+def _read_last_entry(index_file: Path) -> tuple[WriteTimeIndexHeader, int, tuple[float, int]] | None:
     """Return an index file's header, number of entries and last entry, or None if it has no entries.
 
     A supervisor may adopt a thousand members at once, so it does not read all their entries.
     """
     try:
-        with paths.open_regular(index_file) as file:
-            source = _parse_header(file.read(_HEADER.size))
-            count = (os.fstat(file.fileno()).st_size - _HEADER.size) // _INDEX_ENTRY.size
+        with paths.open_regular_file(index_file) as file:
+            source = _parse_header(file.read(_INDEX_HEADER_LAYOUT.size))
+            count = (os.fstat(file.fileno()).st_size - _INDEX_HEADER_LAYOUT.size) // _INDEX_ENTRY_LAYOUT.size
             if source is None or count <= 0:
                 return None
-            file.seek(_HEADER.size + (count - 1) * _INDEX_ENTRY.size)
-            return source, count, _INDEX_ENTRY.unpack(file.read(_INDEX_ENTRY.size))
+            file.seek(_INDEX_HEADER_LAYOUT.size + (count - 1) * _INDEX_ENTRY_LAYOUT.size)
+            return source, count, _INDEX_ENTRY_LAYOUT.unpack(file.read(_INDEX_ENTRY_LAYOUT.size))
     except OSError:
         return None
 
 
-def _parse_header(data: bytes) -> IndexHeader | None:
-    return IndexHeader(*_HEADER.unpack_from(data)) if len(data) >= _HEADER.size else None
+def _parse_header(data: bytes) -> WriteTimeIndexHeader | None:
+    return (
+        WriteTimeIndexHeader(*_INDEX_HEADER_LAYOUT.unpack_from(data))
+        if len(data) >= _INDEX_HEADER_LAYOUT.size
+        else None
+    )
 
 
 def read_boot_id_prefix() -> bytes:
@@ -190,27 +194,27 @@ class WriteTimeRecorder:
         """
         self._log = log
         self._path = build_index_path(log)
-        self._header = IndexHeader(inode=0, boot_time=0.0, boot_id_prefix=b"")
+        self._header = WriteTimeIndexHeader(inode=0, boot_time=0.0, boot_id_prefix=b"")
         self._entry_count = 0
         """The number of entries in the index file."""
         self._last_entry = (-inf, 0)
         """The time and the size in the last entry of the index."""
-        self._initial_status = found or _stat_or_none(log)
+        self._initial_log_stat = found or _stat_or_none(log)
         """The log's `stat` result from when this recorder was created.
 
         It is None if there was no log, and once it has been recorded.
         """
-        self._complete_until = inf
+        self._all_writes_seen_until = inf
         """The time until which all writes to the log were recorded, in seconds since the boot.
 
         It is infinite while each check sees all writes.
         """
-        self.is_behind = False
+        self.has_failed_index_write = False
         """Whether the last attempt to write the index file has failed."""
-        if self._initial_status is not None and self._initial_status.st_size == 0:
+        if self._initial_log_stat is not None and self._initial_log_stat.st_size == 0:
             # This tells readers that no supervisor has missed the first lines.
             with suppress(UnresponsiveError):
-                bounded.write_with_timeout(log, self.record_write, self._initial_status)
+                bounded.write_with_timeout(log, self.record_write, self._initial_log_stat)
 
     def record_write(self, log: os.stat_result) -> None:
         """Record the log's size and the time of its last write, if there was a write since the last call."""
@@ -218,10 +222,10 @@ class WriteTimeRecorder:
             self._record_write(log)
         except OSError:
             # A full disk is reported elsewhere.
-            if not self.is_behind:
-                self.is_behind, self._complete_until = True, read_boot_clock()
+            if not self.has_failed_index_write:
+                self.has_failed_index_write, self._all_writes_seen_until = True, read_boot_clock()
         else:
-            self.is_behind, self._complete_until = False, inf
+            self.has_failed_index_write, self._all_writes_seen_until = False, inf
 
     def on_log_emptied(self, *, is_moved: bool = False) -> None:
         """Start a new index after a rotation, and pass the old index to the rotated file.
@@ -230,20 +234,20 @@ class WriteTimeRecorder:
             is_moved: whether there certainly is such a file; otherwise its size and time tell.
         """
         try:
-            if self._initial_status is not None:
-                self._resume_existing_index(self._initial_status)
+            if self._initial_log_stat is not None:
+                self._resume_existing_index(self._initial_log_stat)
             self._start_new_index(self._header.inode, is_moved=is_moved, is_known=True)
         except OSError:
-            self.is_behind = True
+            self.has_failed_index_write = True
 
     def _record_write(self, log: os.stat_result) -> None:
-        if self._initial_status is not None:
+        if self._initial_log_stat is not None:
             self._resume_existing_index(log)
         try:
             self._append_entries(log)
         except FileNotFoundError:
             # A user has removed the index.
-            self._last_entry, self._complete_until = (-inf, 0), -inf
+            self._last_entry, self._all_writes_seen_until = (-inf, 0), -inf
             self._start_new_index(log.st_ino, is_known=False)
             self._append_entries(log)
 
@@ -253,56 +257,66 @@ class WriteTimeRecorder:
             self._rebase_to_current_boot()
         if (end := _read_last_entry(self._path)) is not None:
             self._header, self._entry_count, self._last_entry = end
-        found, self._initial_status = self._initial_status, None
-        self._complete_until = -inf
+        found, self._initial_log_stat = self._initial_log_stat, None
+        self._all_writes_seen_until = -inf
         if found is not None and found.st_ino == log.st_ino:
             self._append_entries(found)
-            self._complete_until = inf
+            self._all_writes_seen_until = inf
 
     def _rebase_to_current_boot(self) -> None:
         """Rewrite the index of an earlier boot so that its times count from the current boot."""
         if (content := read_index_file(self._path)) is not None:
             previous, entries = content
-            self._header = IndexHeader(
+            self._header = WriteTimeIndexHeader(
                 inode=previous.inode, boot_time=_compute_boot_time(), boot_id_prefix=read_boot_id_prefix()
             )
             earlier = previous.boot_time - self._header.boot_time
-            self._rewrite_index_file(OffsetIndex(array("d", [each + earlier for each in entries.times]), entries.sizes))
+            self._rewrite_index_file(
+                WriteTimeIndex(array("d", [each + earlier for each in entries.times]), entries.sizes)
+            )
 
     def _append_entries(self, log: os.stat_result) -> None:
         is_same = log.st_ino == self._header.inode
         if not is_same or log.st_size < self._last_entry[1]:
             # If a predecessor was killed during a rotation, the log has got all its lines since the last entry.
             since = self._last_entry[0] if is_same else -inf
-            self._start_new_index(log.st_ino, is_known=self._complete_until == inf or log.st_size == 0, since=since)
+            self._start_new_index(
+                log.st_ino, is_known=self._all_writes_seen_until == inf or log.st_size == 0, since=since
+            )
         if log.st_size == self._last_entry[1]:
             return
         now = read_boot_clock()
         booted = time.time() - now
-        if abs(booted - self._header.boot_time) > CLOCK_STEP_S:
+        if abs(booted - self._header.boot_time) > CLOCK_JUMP_THRESHOLD_S:
             self._header = replace(self._header, boot_time=booted)
             self._write_at_offset(self._header.to_bytes(), 0)
         entries = self._build_new_entries(log, now)
         self._write_at_offset(
-            b"".join([_INDEX_ENTRY.pack(*entry) for entry in entries]),
-            _HEADER.size + self._entry_count * _INDEX_ENTRY.size,
+            b"".join([_INDEX_ENTRY_LAYOUT.pack(*entry) for entry in entries]),
+            _INDEX_HEADER_LAYOUT.size + self._entry_count * _INDEX_ENTRY_LAYOUT.size,
         )
         self._entry_count += len(entries)
         self._last_entry = entries[-1]
-        max_entries = min(max(_MIN_ENTRY_LIMIT, log.st_size // _LOG_BYTES_PER_ENTRY), _MAX_ENTRY_LIMIT)
+        max_entries = min(max(_MIN_INDEX_CAPACITY, log.st_size // _LOG_BYTES_PER_INDEX_ENTRY), _MAX_INDEX_CAPACITY)
         # The indexes of a thousand members must not be thinned in the same second.
-        if self._entry_count > max_entries - max_entries * (log.st_ino % _THINNING_SPREAD) // (4 * _THINNING_SPREAD):
+        if self._entry_count > max_entries - max_entries * (log.st_ino % _THINNING_JITTER_STEPS) // (
+            4 * _THINNING_JITTER_STEPS
+        ):
             self._thin_index_file(now, max_entries * 5 // 8)
 
     def _build_new_entries(self, log: os.stat_result, now: float) -> list[tuple[float, int]]:
         before = self._last_entry[0]
         at = log.st_mtime - self._header.boot_time
-        if self._complete_until == inf and not now - MAX_CHECK_GAP_S <= at <= now:
+        if self._all_writes_seen_until == inf and not now - MAX_LOG_CHECK_GAP_S <= at <= now:
             # A file server has another clock, or the clock was set in this second.
             at = now
-        at = max(min(at, now), before + MIN_TIME_STEP_S)
+        at = max(min(at, now), before + MIN_INDEX_ENTRY_GAP_S)
         last = (at, log.st_size)
-        return [(at, log.st_size - 1), last] if at - max(before, self._complete_until) > MAX_CHECK_GAP_S else [last]
+        return (
+            [(at, log.st_size - 1), last]
+            if at - max(before, self._all_writes_seen_until) > MAX_LOG_CHECK_GAP_S
+            else [last]
+        )
 
     def _start_new_index(self, inode: int, *, is_moved: bool = False, is_known: bool, since: float = -inf) -> None:
         """Start the index of a log that is new or was emptied.
@@ -314,16 +328,18 @@ class WriteTimeRecorder:
             since: otherwise a time at which it was empty or before, in seconds since the boot.
         """
         rotated = _stat_or_none(build_rotated_path(self._log, 1)) if self._last_entry[1] else None
-        if rotated is not None and (is_moved or self._has_previous_content(rotated)):
+        if rotated is not None and (is_moved or self._holds_previous_log_content(rotated)):
             self._hand_index_to_rotated_file(rotated)
         now = read_boot_clock()
-        self._header = IndexHeader(inode=inode, boot_time=time.time() - now, boot_id_prefix=read_boot_id_prefix())
+        self._header = WriteTimeIndexHeader(
+            inode=inode, boot_time=time.time() - now, boot_id_prefix=read_boot_id_prefix()
+        )
         # The log may have got its first lines since the last check.
-        self._last_entry = (now - MAX_CHECK_GAP_S / 2 if is_known else since, 0)
+        self._last_entry = (now - MAX_LOG_CHECK_GAP_S / 2 if is_known else since, 0)
         self._entry_count = 1
-        write_atomically(self._path, self._header.to_bytes() + _INDEX_ENTRY.pack(*self._last_entry))
+        write_atomically(self._path, self._header.to_bytes() + _INDEX_ENTRY_LAYOUT.pack(*self._last_entry))
 
-    def _has_previous_content(self, rotated: os.stat_result) -> bool:
+    def _holds_previous_log_content(self, rotated: os.stat_result) -> bool:
         """Return whether a rotated file has the log's previous content, by a rename or a copy."""
         at, size = self._last_entry
         is_copy = rotated.st_size >= size and rotated.st_mtime >= at + self._header.boot_time - 1
@@ -345,14 +361,14 @@ class WriteTimeRecorder:
         if (content := read_index_file(self._path)) is not None:
             self._rewrite_index_file(content[1].thin_out(now, max_entries))
 
-    def _rewrite_index_file(self, entries: OffsetIndex) -> None:
+    def _rewrite_index_file(self, entries: WriteTimeIndex) -> None:
         write_atomically(self._path, self._header.to_bytes() + entries.to_bytes())
         self._entry_count = len(entries.times)
 
     def _write_at_offset(self, data: bytes, offset: int) -> None:
-        file = os.open(self._path, WRITE_FLAGS)
+        file = os.open(self._path, LOG_OPEN_FLAGS)
         try:
-            _write_whole(file, data, offset)
+            _write_all_or_raise(file, data, offset)
         finally:
             os.close(file)
 
@@ -368,6 +384,6 @@ def _stat_or_none(path: Path) -> os.stat_result | None:
         return None
 
 
-def _write_whole(file: int, data: bytes, offset: int) -> None:
+def _write_all_or_raise(file: int, data: bytes, offset: int) -> None:
     if os.pwrite(file, data, offset) < len(data):
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))

@@ -6,12 +6,12 @@ import asyncio
 import json
 from typing import TYPE_CHECKING
 
-from quaestor_actors.cluster.control_socket import MAX_LINE_BYTES, SOCKET_NAME, open_short_address
+from quaestor_actors.cluster.control_socket import CONTROL_SOCKET_NAME, MAX_LINE_BYTES, open_short_address
 from quaestor_actors.core.metrics.exposition import render_metrics
-from quaestor_actors.core.metrics.groups import build_group_families
+from quaestor_actors.core.metrics.groups import build_group_metric_families
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.protocol import DaemonMessage
+    from quaestor_actors.cluster.protocol import MessageFromDaemon
 
 QUERY_TIMEOUT_S = 0.5
 """The seconds that the daemon may take to answer a query; usually it takes a millisecond."""
@@ -40,16 +40,16 @@ class GroupMetricsClient:
 
     async def _query_daemon(self) -> str:
         try:
-            with open_short_address(self._directory, SOCKET_NAME) as address:
+            with open_short_address(self._directory, CONTROL_SOCKET_NAME) as address:
                 reader, writer = await asyncio.open_unix_connection(address, limit=MAX_LINE_BYTES)
         except OSError:
             return ""
         try:
             writer.write(b'{"show":{}}\n')
-            answer: DaemonMessage = json.loads(await reader.readline())
+            answer: MessageFromDaemon = json.loads(await reader.readline())
         except (OSError, ValueError):
             # The daemon has ended before it could answer.
             return ""
         finally:
             writer.close()
-        return render_metrics(build_group_families(answer["shown"])) if "shown" in answer else ""
+        return render_metrics(build_group_metric_families(answer["shown"])) if "shown" in answer else ""

@@ -73,7 +73,7 @@ def load_alerts(directory: Path) -> SavedAlerts:
     """
     path = directory / ALERT_FILE_NAME
     try:
-        document: _AlertFileJson = json.loads(bounded.read_with_timeout(path, paths.read_regular, path).decode())
+        document: _AlertFileJson = json.loads(bounded.read_with_timeout(path, paths.read_regular_file, path).decode())
         if document["version"] != FORMAT_VERSION:
             return SavedAlerts()
         receivers = document["receivers"]
@@ -119,18 +119,18 @@ def _serialize_incident(incident: Incident) -> _IncidentJson:
         "subjects": incident.subjects,
         "kind": incident.kind,
         "since": incident.since,
-        "stages": sorted(incident.stages),
+        "stages": sorted(incident.reported_stages),
     }
 
 
 def _serialize_notification(notification: PendingNotification) -> _NotificationJson:
     # Without `due_at`: the monotonic clock begins anew with the machine, and then it is sent at once.
     return {
-        "number": notification.number,
+        "number": notification.sequence_number,
         "message": serialize_message(notification.message),
-        "at": notification.at,
+        "at": notification.created_at,
         "tries": notification.tries,
-        "problem": notification.problem,
+        "problem": notification.last_error,
     }
 
 
@@ -139,15 +139,15 @@ def _parse_incident(document: _IncidentJson) -> Incident:
         subjects=tuple(document["subjects"]),
         kind=IncidentKind(document["kind"]),
         since=float(document["since"]),
-        stages=frozenset(document["stages"]),
+        reported_stages=frozenset(document["stages"]),
     )
 
 
 def _parse_notification(document: _NotificationJson) -> PendingNotification:
     return PendingNotification(
-        number=int(document["number"]),
+        sequence_number=int(document["number"]),
         message=AlertMessage(**document["message"]),
-        at=float(document["at"]),
+        created_at=float(document["at"]),
         tries=int(document["tries"]),
-        problem=str(document["problem"]),
+        last_error=str(document["problem"]),
     )

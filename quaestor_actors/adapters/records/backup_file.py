@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from quaestor_actors.adapters.machine import remote_disks
-from quaestor_actors.core.backup.contents import Backup, describe_loss
+from quaestor_actors.core.backup.contents import Backup, describe_overwrite_risk
 from quaestor_actors.core.backup.file_format import (
     FILE_PREFIX,
     UnusableBackupError,
@@ -51,7 +51,7 @@ def write_backup(path: Path, backup: Backup, *, is_forced: bool) -> None:
     unchecked = target.parent / f".quaestor-backup.{os.getpid()}"
     try:
         if path.exists():
-            _check_replaceable(path, backup, is_forced=is_forced)
+            _check_file_may_be_replaced(path, backup, is_forced=is_forced)
         try:
             write_atomically(unchecked, b"".join(format_backup(backup)), is_synced=True)
             if read_backup(unchecked) != backup:
@@ -66,7 +66,7 @@ def write_backup(path: Path, backup: Backup, *, is_forced: bool) -> None:
         raise OperationError(f"{path} was not written: when read back, the new file {error}") from error
 
 
-def _check_replaceable(path: Path, backup: Backup, *, is_forced: bool) -> None:
+def _check_file_may_be_replaced(path: Path, backup: Backup, *, is_forced: bool) -> None:
     if not path.is_file():
         raise ConflictError(f"{path} is no regular file: name one")
     if is_forced or not path.stat().st_size:
@@ -77,7 +77,7 @@ def _check_replaceable(path: Path, backup: Backup, *, is_forced: bool) -> None:
             previous = parse_header(file.readline())
     except UnusableBackupError as error:
         raise ConflictError(f"{path} {error}: {remedy}") from error
-    if loss := describe_loss(previous, backup):
+    if loss := describe_overwrite_risk(previous, backup):
         raise ConflictError(f"{path} {loss}: {remedy}")
 
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from quaestor_actors.errors import OperationError
-from quaestor_actors.util.atomic_file import write_replacement
+from quaestor_actors.util.atomic_file import write_temporary_replacement
 
 
 def write_configuration_files(contents: Mapping[Path, bytes]) -> None:
@@ -29,7 +29,7 @@ def write_configuration_files(contents: Mapping[Path, bytes]) -> None:
                 target = Path(os.path.realpath(file))
                 target.parent.mkdir(parents=True, exist_ok=True)
                 found = (file if file.exists() else model).stat()
-                unfinished[target] = write_replacement(
+                unfinished[target] = write_temporary_replacement(
                     target, content, mode=found.st_mode, owner=(found.st_uid, found.st_gid), is_synced=True
                 )
         for target, temporary in unfinished.items():

@@ -14,10 +14,10 @@ import struct
 import time
 from pathlib import Path
 
-from quaestor_actors.core.metrics.counter_files import COUNTER_FILE_SUFFIX, Buckets
+from quaestor_actors.core.metrics.counter_files import COUNTER_FILE_SUFFIX, HistogramBuckets
 
-_DOUBLE = struct.Struct("d")
-_CHECK_INTERVAL_S = 1.0
+_COUNTER_LAYOUT = struct.Struct("d")
+_FILE_CHECK_INTERVAL_S = 1.0
 
 log = logging.getLogger(__name__)
 
@@ -36,9 +36,9 @@ class CounterFile:
         self._path = path
         self._inode: int | None = None
         """The inode of the mapped counter file, or None if there is no usable file."""
-        self._has_failed = False
-        self._next_check_at = time.monotonic() + _CHECK_INTERVAL_S
-        self._pages = self._map_file(mmap.PAGESIZE)
+        self._has_logged_failure = False
+        self._next_check_at = time.monotonic() + _FILE_CHECK_INTERVAL_S
+        self._counter_memory = self._map_file(mmap.PAGESIZE)
 
     @property
     def is_backed_by_file(self) -> bool:
@@ -49,30 +49,32 @@ class CounterFile:
         """Add an amount to the counter at an index."""
         if time.monotonic() >= self._next_check_at:
             self.restore_file_if_removed()
-        at = index * _DOUBLE.size
-        if at >= len(self._pages):
-            self._grow(at)
-        _DOUBLE.pack_into(self._pages, at, _DOUBLE.unpack_from(self._pages, at)[0] + amount)
+        at = index * _COUNTER_LAYOUT.size
+        if at >= len(self._counter_memory):
+            self._grow_to_include_offset(at)
+        _COUNTER_LAYOUT.pack_into(
+            self._counter_memory, at, _COUNTER_LAYOUT.unpack_from(self._counter_memory, at)[0] + amount
+        )
 
-    def observe(self, buckets: Buckets, duration_s: float, *, base: int = 0) -> None:
+    def observe(self, buckets: HistogramBuckets, duration_s: float, *, base: int = 0) -> None:
         """Add a duration to the histogram whose counters begin at `base`."""
-        self.add(base + buckets.find_slot(duration_s))
-        self.add(base + buckets.sum_slot, duration_s)
+        self.add(base + buckets.find_bucket_index(duration_s))
+        self.add(base + buckets.sum_index, duration_s)
 
     def restore_file_if_removed(self) -> None:
         """Write the file again if it was removed. A process that seldom counts has to call this now and then."""
-        self._next_check_at = time.monotonic() + _CHECK_INTERVAL_S
+        self._next_check_at = time.monotonic() + _FILE_CHECK_INTERVAL_S
         if self._path is not None and (self._inode is None or _read_inode(self._path) != self._inode):
-            self._reopen_with_size(len(self._pages))
+            self._reopen_with_size(len(self._counter_memory))
 
-    def _grow(self, at: int) -> None:
+    def _grow_to_include_offset(self, at: int) -> None:
         self._reopen_with_size((at // mmap.PAGESIZE + 1) * mmap.PAGESIZE)
 
     def _reopen_with_size(self, size: int) -> None:
-        before = bytes(self._pages)
-        self._pages.close()
-        self._pages = self._map_file(size)
-        self._pages[: len(before)] = before
+        before = bytes(self._counter_memory)
+        self._counter_memory.close()
+        self._counter_memory = self._map_file(size)
+        self._counter_memory[: len(before)] = before
 
     def _map_file(self, size: int) -> mmap.mmap:
         self._inode = None
@@ -92,13 +94,13 @@ class CounterFile:
             return self._fall_back_to_memory(error, size)
         finally:
             os.close(descriptor)
-        self._has_failed = False
+        self._has_logged_failure = False
         return pages
 
     def _fall_back_to_memory(self, error: OSError, size: int) -> mmap.mmap:
-        if not self._has_failed:
+        if not self._has_logged_failure:
             log.error("the counters in %s are missing from the metrics: %s", self._path, error.strerror or error)
-        self._has_failed = True
+        self._has_logged_failure = True
         return mmap.mmap(-1, size)
 
 
@@ -118,8 +120,8 @@ def read_counters(path: Path) -> tuple[float, ...]:
         content = path.read_bytes()
     except FileNotFoundError:
         return ()
-    whole = len(content) // _DOUBLE.size * _DOUBLE.size
-    return tuple(number for (number,) in _DOUBLE.iter_unpack(content[:whole]))
+    whole = len(content) // _COUNTER_LAYOUT.size * _COUNTER_LAYOUT.size
+    return tuple(number for (number,) in _COUNTER_LAYOUT.iter_unpack(content[:whole]))
 
 
 def remove_counter_files(directory: Path) -> None:

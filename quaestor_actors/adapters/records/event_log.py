@@ -24,11 +24,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock, read_boot_id
-from quaestor_actors.core.event import Event, from_document, to_document
+from quaestor_actors.core.event import Event, decode_event, encode_event
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import paths
 
-MAX_BYTES = 1_000_000
+MAX_EVENT_FILE_BYTES = 1_000_000
 _MAX_EVENT_BYTES = 16_384
 """The number of bytes that are read from the end of a file to find its last event.
 
@@ -51,10 +51,10 @@ if TYPE_CHECKING:
 class EventLog:
     """The event log of one writer, kept in two files that are rotated."""
 
-    def __init__(self, path: Path, *, max_bytes: int = MAX_BYTES) -> None:
+    def __init__(self, path: Path, *, max_bytes: int = MAX_EVENT_FILE_BYTES) -> None:
         """Store the path of the newer file; the older one is next to it. The first `append` opens them."""
         self.path = path
-        self._older_path = build_older_path(path)
+        self._older_path = build_older_log_path(path)
         self._max_bytes = max_bytes
 
     def append(self, events: Iterable[Event]) -> None:
@@ -65,7 +65,7 @@ class EventLog:
         """
         boot, booted_at = _read_short_boot_id(), round(_compute_boot_time(), 1)
         documents: Iterator[_EventLineJson] = (
-            {**to_document(event), "boot": boot, "booted": booted_at} for event in events
+            {**encode_event(event), "boot": boot, "booted": booted_at} for event in events
         )
         data = "".join(json.dumps(document, separators=(",", ":")) + "\n" for document in documents).encode()
         if not data:
@@ -92,7 +92,7 @@ class EventLog:
             os.close(descriptor)
 
 
-class EventFollower:
+class EventLogReader:
     """Reads the new lines of one event log, across rotations of its two files.
 
     It misses none unless a file is dropped twice between two reads.
@@ -111,7 +111,7 @@ class EventFollower:
             OperationError: only another user can read them.
         """
         try:
-            newer = paths.open_regular(self._path)
+            newer = paths.open_regular_file(self._path)
         except FileNotFoundError:
             return []
         except PermissionError as error:
@@ -125,7 +125,7 @@ class EventFollower:
 
     def _read_rest_of_older_file(self) -> list[bytes]:
         try:
-            older = paths.open_regular(build_older_path(self._path))
+            older = paths.open_regular_file(build_older_log_path(self._path))
         except FileNotFoundError:
             return []
         with older:
@@ -141,7 +141,7 @@ class EventFollower:
         return whole.splitlines()
 
 
-def build_older_path(path: Path) -> Path:
+def build_older_log_path(path: Path) -> Path:
     """Return the path of the older of an event log's two files."""
     return path.with_name(f"{path.name}.1")
 
@@ -153,7 +153,7 @@ def parse_event(line: bytes) -> Event | None:
         if document.get("boot") == _read_short_boot_id():
             # Whole seconds, so that an event has the same time at each reading.
             document["at"] += round(_compute_boot_time() - float(document["booted"]))
-        return from_document(document)
+        return decode_event(document)
     except (AttributeError, KeyError, TypeError, ValueError, OverflowError):
         return None
 
@@ -171,13 +171,13 @@ def _compute_boot_time() -> float:
 # All rings of a cluster
 
 
-class ClusterEvents:
+class ClusterEventReader:
     """Reads the new events of all event logs in a directory, including logs that appear later."""
 
     def __init__(self, directory: Path) -> None:
         """Create a reader that starts at the oldest events in the directory."""
         self._directory = directory
-        self._rings: dict[Path, EventFollower] = {}
+        self._readers_by_path: dict[Path, EventLogReader] = {}
 
     def read_new_events(
         self,
@@ -195,7 +195,7 @@ class ClusterEvents:
         """
         found: list[Event] = []
         for path in sorted(changed_rings or self._directory.glob("*.events")):
-            lines = self._rings.setdefault(path, EventFollower(path)).read_new_lines()
+            lines = self._readers_by_path.setdefault(path, EventLogReader(path)).read_new_lines()
             newest = islice(_iter_newest_matches(lines, selectors, since, until), count)
             found += reversed(list(newest))
             if count is not None and len(found) > 2 * count:
@@ -219,7 +219,7 @@ def _iter_newest_matches(
     for line in reversed(lines):
         if names and not any(name in line for name in names):
             continue
-        if (event := parse_event(line)) is not None and _is_selected(event, selectors, since, until):
+        if (event := parse_event(line)) is not None and _matches_event_filter(event, selectors, since, until):
             yield event
 
 
@@ -234,14 +234,14 @@ def read_latest_events(directory: Path, *, max_bytes: int, since: float = 0.0) -
     found: list[Event] = []
     complete_since = 0.0
     for path in sorted(directory.glob("*.events")):
-        events, is_cut = _read_latest_from_ring(path, max_bytes, since - MAX_OUT_OF_ORDER_S)
+        events, is_cut = _read_latest_from_log(path, max_bytes, since - MAX_OUT_OF_ORDER_S)
         if is_cut and events:
             complete_since = max(complete_since, events[0].at)
         found += events
     return sorted(found, key=lambda event: event.at), complete_since
 
 
-def _read_latest_from_ring(path: Path, max_bytes: int, since: float) -> tuple[list[Event], bool]:
+def _read_latest_from_log(path: Path, max_bytes: int, since: float) -> tuple[list[Event], bool]:
     """Return the newest events of one event log, and whether some since `since` may be missing.
 
     The oldest event comes first.
@@ -253,7 +253,7 @@ def _read_latest_from_ring(path: Path, max_bytes: int, since: float) -> tuple[li
             return [], False
     data, is_cut = _read_tail(path, max_bytes)
     if not is_cut:
-        older, is_cut = _read_tail(build_older_path(path), max_bytes - len(data))
+        older, is_cut = _read_tail(build_older_log_path(path), max_bytes - len(data))
         data = older + data
     found: list[Event] = []
     # To parse a line takes most of the time, and a client that follows the events asks twice a second.
@@ -276,7 +276,7 @@ def _read_last_line(path: Path, _inode: int, _size: int) -> bytes:
 def _read_tail(path: Path, max_bytes: int) -> tuple[bytes, bool]:
     """Return the last whole lines of a file, and whether it has earlier ones."""
     try:
-        with paths.open_regular(path) as file:
+        with paths.open_regular_file(path) as file:
             size = file.seek(0, os.SEEK_END)
             file.seek(max(0, size - max_bytes))
             data = file.read()
@@ -304,19 +304,19 @@ def filter_events(
         until: likewise; later events are left out.
         count: the number of newest events to return; None: all.
     """
-    found = [event for event in events if _is_selected(event, selectors, since, until)]
+    found = [event for event in events if _matches_event_filter(event, selectors, since, until)]
     return found if count is None else found[max(0, len(found) - count) :]
 
 
-def _is_selected(event: Event, selectors: Sequence[str], since: float, until: float | None) -> bool:
+def _matches_event_filter(event: Event, selectors: Sequence[str], since: float, until: float | None) -> bool:
     """Return whether an event lies in a period and matches one of the selectors.
 
     `Worker/2` matches a member; `Worker` and `Worker/*` match all events of an agent.
     """
-    is_named = any(_is_about(event.subject, selector.removesuffix("/*")) for selector in selectors)
+    is_named = any(_matches_subject(event.subject, selector.removesuffix("/*")) for selector in selectors)
     return since <= event.at and (until is None or event.at <= until) and (not selectors or is_named)
 
 
-def _is_about(subject: str, name: str) -> bool:
+def _matches_subject(subject: str, name: str) -> bool:
     own = (name, f"agent/{name}", f"actor/{name}")
     return subject in own or subject.startswith(tuple(f"{each}{end}" for each in own for end in ("/", " at ")))

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, NotRequired, TypedDict
 
 from quaestor_actors.adapters.records.runtime_directory import make_private_directory
 from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry
-from quaestor_actors.core.changes.verdict import Canary, ChangeStep, StepKind
+from quaestor_actors.core.changes.verdict import Canary, ChangeStep, ChangeStepKind
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.states import ConfigurationOutcome
 from quaestor_actors.errors import OperationError
@@ -28,8 +28,8 @@ from quaestor_actors.util.bounded import UnresponsiveError
 
 HISTORY_DIRECTORY_NAME = "history"
 """The name of the history's directory, which is in the cluster's log directory."""
-_UNWRITTEN_NAME = "history.unwritten"
-MAX_ENTRIES = 100
+_UNWRITTEN_ENTRIES_FILE_NAME = "history.unwritten"
+MAX_HISTORY_ENTRIES = 100
 FORMAT_VERSION = 1
 _DAMAGED_FILE_ERRORS = (ValueError, KeyError, TypeError, AttributeError)
 """The exceptions that are raised for a file that holds no valid entry."""
@@ -103,9 +103,9 @@ class HistoryStore:
             runtime: the cluster's runtime directory, which keeps unwritten entries for the next launcher.
         """
         self._directory = directory
-        self._fallback_file = None if runtime is None else runtime / _UNWRITTEN_NAME
+        self._fallback_file = None if runtime is None else runtime / _UNWRITTEN_ENTRIES_FILE_NAME
         self._unwritten_entries: dict[int, HistoryEntry] = {}
-        self._guessed_numbers: set[int] = set()
+        self._provisional_entry_numbers: set[int] = set()
         """The entry numbers assigned while the directory could not be read. A file may have them already."""
         self._last_number = 0
         self._last_good_entry: HistoryEntry | None = None
@@ -119,7 +119,7 @@ class HistoryStore:
             with suppress(OSError, *_DAMAGED_FILE_ERRORS):
                 document: _UnwrittenEntriesJson = json.loads(self._fallback_file.read_bytes())
                 entries = [_parse_entry(json.loads(text)) for text in document["entries"]]
-                self._unwritten_entries, self._guessed_numbers = (
+                self._unwritten_entries, self._provisional_entry_numbers = (
                     {each.number: each for each in entries},
                     set(document["guessed"]),
                 )
@@ -132,7 +132,7 @@ class HistoryStore:
                 if self._unwritten_entries:
                     document: _UnwrittenEntriesJson = {
                         "entries": list(map(_serialize_entry, self._unwritten_entries.values())),
-                        "guessed": list(self._guessed_numbers),
+                        "guessed": list(self._provisional_entry_numbers),
                     }
                     write_atomically(self._fallback_file, json.dumps(document))
                 else:
@@ -152,7 +152,7 @@ class HistoryStore:
         return {
             n: each
             for n, each in self._unwritten_entries.copy().items()
-            if n not in self._guessed_numbers or n not in written
+            if n not in self._provisional_entry_numbers or n not in written
         }
 
     def _read_files(self) -> tuple[dict[int, HistoryEntry], list[str]]:
@@ -195,8 +195,8 @@ class HistoryStore:
             last, last_good = bounded.read_with_timeout(self._directory, self._read_last_number_and_good_entry)
         except OSError:
             last, last_good = 0, None
-            if not self._last_number or self._last_number in self._guessed_numbers:
-                self._guessed_numbers.add(self._last_number + 1)
+            if not self._last_number or self._last_number in self._provisional_entry_numbers:
+                self._provisional_entry_numbers.add(self._last_number + 1)
         self._last_number = max(self._last_number, last) + 1
         good = [each for each in (last_good, self._last_good_entry) if each is not None]
         entry = HistoryEntry(
@@ -208,7 +208,7 @@ class HistoryStore:
             actions=actions,
             former=max((each.number for each in good), default=None),
             canary=canary,
-            set_aside=set_aside,
+            rolled_back_from_number=set_aside,
             steps=steps,
         )
         self._write_entry(entry)
@@ -274,16 +274,16 @@ class HistoryStore:
         make_private_directory(self._directory, variables="QUAESTOR_LOG_DIR")
         written = self._list_files()
         for each in entries:
-            if each.number not in self._guessed_numbers or each.number not in written:
+            if each.number not in self._provisional_entry_numbers or each.number not in written:
                 write_atomically(self._directory / f"{each.number}.json", _serialize_entry(each), is_synced=True)
-                self._guessed_numbers.discard(each.number)
+                self._provisional_entry_numbers.discard(each.number)
         self._remove_old_entries()
 
     def _remove_old_entries(self) -> None:
         files = self._list_files()
         last_good = self._find_last_good_entry(files)
         needed = set() if last_good is None else {last_good.number, last_good.former}
-        for number in sorted(files)[:-MAX_ENTRIES]:
+        for number in sorted(files)[:-MAX_HISTORY_ENTRIES]:
             if number not in needed:
                 files[number].unlink(missing_ok=True)
         # A writer that was killed has left its temporary file.
@@ -339,7 +339,7 @@ def _serialize_entry(entry: HistoryEntry) -> str:
         "result": entry.result,
         "reason": entry.reason,
         "judged_at": entry.judged_at,
-        "set_aside": entry.set_aside,
+        "set_aside": entry.rolled_back_from_number,
         "steps": None if entry.steps is None else [_serialize_step(step) for step in entry.steps],
     }
     return json.dumps(document, indent=1)
@@ -362,7 +362,7 @@ def _serialize_step(step: ChangeStep) -> _StepJson:
 
 
 def _read_entry(file: Path) -> HistoryEntry:
-    return _parse_entry(json.loads(paths.read_regular(file)))
+    return _parse_entry(json.loads(paths.read_regular_file(file)))
 
 
 def _parse_entry(document: _EntryJson) -> HistoryEntry:
@@ -391,11 +391,11 @@ def _parse_entry(document: _EntryJson) -> HistoryEntry:
         result=ConfigurationOutcome(document["result"]),
         reason=str(document["reason"]),
         judged_at=document["judged_at"],
-        set_aside=document.get("set_aside"),
+        rolled_back_from_number=document.get("set_aside"),
         steps=None if (steps := document.get("steps")) is None else tuple(map(_parse_step, steps)),
     )
 
 
 def _parse_step(document: _StepJson) -> ChangeStep:
     agents, released = tuple(map(str, document["agents"])), tuple(map(str, document["released"]))
-    return ChangeStep(kind=StepKind(document["kind"]), agents=agents, released=released)
+    return ChangeStep(kind=ChangeStepKind(document["kind"]), agents=agents, released=released)

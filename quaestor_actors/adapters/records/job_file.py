@@ -13,7 +13,7 @@ from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.atomic_file import write_atomically
 
 
-class JobFile:
+class JobHistoryFile:
     """The file `AGENT.runs`, which holds the record of a job's runs."""
 
     def __init__(self, log_directory: Path, agent: str, *, runtime: Path) -> None:
@@ -25,7 +25,7 @@ class JobFile:
         self._fallback_file = runtime / self.path.name
 
     @property
-    def is_behind(self) -> bool:
+    def has_unsaved_history(self) -> bool:
         """Whether the latest history could not be saved, and is only in the runtime directory."""
         return self._fallback_file.exists()
 
@@ -36,9 +36,9 @@ class JobFile:
             OSError: the file cannot be read.
             ValueError: it is damaged, or of another version.
         """
-        path = self._fallback_file if self.is_behind else self.path
+        path = self._fallback_file if self.has_unsaved_history else self.path
         try:
-            return parse_job_record(bounded.read_with_timeout(path, paths.read_regular, path).decode())
+            return parse_job_record(bounded.read_with_timeout(path, paths.read_regular_file, path).decode())
         except (FileNotFoundError, NotADirectoryError):
             return JobHistory()
 

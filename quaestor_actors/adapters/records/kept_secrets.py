@@ -27,12 +27,12 @@ from quaestor_actors.util.atomic_file import write_atomically
 
 SECRETS_DIRECTORY_NAME = "secrets"
 """The name of the secrets' directory, which is in the cluster's runtime directory."""
-DIRECTORY_VARIABLE = "QUAESTOR_SECRETS_DIR"
+SECRETS_DIRECTORY_VARIABLE = "QUAESTOR_SECRETS_DIR"
 
 SecretFiles = Mapping[Path, str]
 """The text of each file in the secrets' directory, by path."""
 
-_last_values: dict[Path, frozenset[str]] = {}
+_last_secret_values: dict[Path, frozenset[str]] = {}
 """The last secret values of each runtime directory.
 
 They stay masked between the directory's removal and the launcher's next check of it.
@@ -79,7 +79,7 @@ def save_secrets(
     return {file: file.read_text() for file in secrets_directory.glob("*.json")}
 
 
-def write_missing_files(files: SecretFiles) -> None:
+def rewrite_missing_secret_files(files: SecretFiles) -> None:
     """Rewrite the secret files that were removed, if the runtime directory exists.
 
     Raises:
@@ -99,7 +99,7 @@ def find_persistent_directory(environ: Mapping[str, str], logs: Path) -> Path | 
         environ: the launcher's environment.
         logs: the cluster's log directory. Clusters of one name with different histories must not share secrets.
     """
-    if chosen := environ.get(DIRECTORY_VARIABLE):
+    if chosen := environ.get(SECRETS_DIRECTORY_VARIABLE):
         base = Path(chosen)
     elif state := environ.get("XDG_STATE_HOME"):
         base = Path(state, "quaestor-secrets")
@@ -112,7 +112,7 @@ def find_persistent_directory(environ: Mapping[str, str], logs: Path) -> Path | 
     return base.absolute() / f"{logs.name}-{hashlib.sha256(os.fsencode(paths.make_absolute(logs))).hexdigest()[:8]}"
 
 
-def copy_to_disk(files: SecretFiles, persistent_directory: Path) -> None:
+def copy_secrets_to_disk(files: SecretFiles, persistent_directory: Path) -> None:
     """Copy the saved secrets to the directory that survives reboots, if they came from a disk.
 
     All other secrets in that directory are removed.
@@ -127,14 +127,14 @@ def copy_to_disk(files: SecretFiles, persistent_directory: Path) -> None:
         bounded.write_with_timeout(persistent_directory, _write_persistent_files, persistent_directory, wanted)
 
 
-def copy_from_disk(persistent_directory: Path, directory: Path) -> None:
+def copy_secrets_from_disk(persistent_directory: Path, directory: Path) -> None:
     """Copy the secrets of the persistent directory into a runtime directory that does not have them.
 
     Raises:
         OSError: they cannot be read or written.
         OperationError: one of the directories is not private.
     """
-    write_missing_files(
+    rewrite_missing_secret_files(
         {
             directory / SECRETS_DIRECTORY_NAME / name: text
             for name, text in bounded.read_with_timeout(
@@ -151,7 +151,7 @@ def _select_secrets_from_disk(text: str) -> str:
     """
     document = _parse_document(text)
     secrets = document.get("secrets", {})
-    on_disk = {name: content for name, content in secrets.items() if _is_on_disk(name, content)}
+    on_disk = {name: content for name, content in secrets.items() if _is_secret_on_disk(name, content)}
     values = [
         value for value in document.get("values", ()) if on_disk == secrets or any(value in on_disk[n] for n in on_disk)
     ]
@@ -159,7 +159,7 @@ def _select_secrets_from_disk(text: str) -> str:
     return json.dumps(selection) if on_disk else ""
 
 
-def _is_on_disk(name: str, content: str) -> bool:
+def _is_secret_on_disk(name: str, content: str) -> bool:
     """Return whether a secret is currently the content of a file on a disk.
 
     A secret from a variable is not, because its name is no absolute path.
@@ -168,7 +168,8 @@ def _is_on_disk(name: str, content: str) -> bool:
         return (
             name.startswith("/")
             and not mounts.may_be_in_memory(paths.stat(name).st_dev)
-            and bounded.read_with_timeout(name, paths.read_regular, name).decode(errors="surrogateescape") == content
+            and bounded.read_with_timeout(name, paths.read_regular_file, name).decode(errors="surrogateescape")
+            == content
         )
     except OSError:
         return False
@@ -177,14 +178,15 @@ def _is_on_disk(name: str, content: str) -> bool:
 def _read_persistent_files(persistent_directory: Path) -> dict[str, str]:
     if not os.path.isdir(persistent_directory):  # noqa: PTH112 - `Path.is_dir` raises if a parent may not be entered
         return {}
-    make_private_directory(persistent_directory, variables=DIRECTORY_VARIABLE)
+    make_private_directory(persistent_directory, variables=SECRETS_DIRECTORY_VARIABLE)
     return {
-        file.name: paths.read_regular(file).decode(errors="replace") for file in persistent_directory.glob("*.json")
+        file.name: paths.read_regular_file(file).decode(errors="replace")
+        for file in persistent_directory.glob("*.json")
     }
 
 
 def _write_persistent_files(persistent_directory: Path, texts: Mapping[str, str]) -> None:
-    make_private_directory(persistent_directory, variables=DIRECTORY_VARIABLE)
+    make_private_directory(persistent_directory, variables=SECRETS_DIRECTORY_VARIABLE)
     for name, text in texts.items():
         write_atomically(persistent_directory / name, text, is_synced=True)
     # Also the temporary file of a writer that was killed.
@@ -210,7 +212,7 @@ def restore_secrets(
     name = f"{configuration.secrets_digest}.json"
     document = _read_document(directory / SECRETS_DIRECTORY_NAME / name)
     if not document and persistent_directory is not None:
-        # `copy_from_disk` reports that later.
+        # `copy_secrets_from_disk` reports that later.
         with suppress(OSError, OperationError):
             document = _parse_document(
                 bounded.read_with_timeout(persistent_directory, _read_persistent_files, persistent_directory).get(
@@ -225,13 +227,13 @@ def read_secret_values(directory: Path) -> frozenset[str]:
     """Return the secret values from all saved `envFile`s, so that they can be masked in output."""
     with suppress(FileNotFoundError), os.scandir(directory / SECRETS_DIRECTORY_NAME) as entries:
         files = frozenset((each.path, each.inode()) for each in entries if each.name.endswith(".json"))
-        if values := _read_values(files):
-            _last_values[directory] = values
-    return _last_values.get(directory, frozenset())
+        if values := _read_values_to_mask(files):
+            _last_secret_values[directory] = values
+    return _last_secret_values.get(directory, frozenset())
 
 
 @lru_cache(maxsize=4)
-def _read_values(files: frozenset[tuple[str, int]]) -> frozenset[str]:
+def _read_values_to_mask(files: frozenset[tuple[str, int]]) -> frozenset[str]:
     """Return the values to mask from saved secrets files, each given as a path and an inode.
 
     A file is replaced, never changed.

@@ -16,7 +16,7 @@ from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.directory_names import build_stable_path
 
-STANDALONE_BALANCER_NAME = re.compile(r"loadbalancer-[0-9]+")
+STANDALONE_BALANCER_PATTERN = re.compile(r"loadbalancer-[0-9]+")
 """The pattern of the cluster names that `quaestor load-balancer` uses."""
 
 
@@ -25,7 +25,7 @@ def select_default_clusters(names: list[str]) -> list[str]:
 
     If there is exactly one other cluster, a balancer that runs alone is never meant.
     """
-    clusters = [name for name in names if not STANDALONE_BALANCER_NAME.fullmatch(name)]
+    clusters = [name for name in names if not STANDALONE_BALANCER_PATTERN.fullmatch(name)]
     return clusters if len(clusters) == 1 else names
 
 
@@ -93,12 +93,15 @@ def adopt_process_environment(pid: int) -> None:
 
 def _iter_running_clusters(environ: Mapping[str, str]) -> Iterator[tuple[Path, Path | None]]:
     """Yield the runtime directories of this user's running clusters, each with its configuration file."""
-    places = (runtime_directory.find_base_directory(environ), *runtime_directory.list_other_base_directories(environ))
+    places = (
+        runtime_directory.find_runtime_base_directory(environ),
+        *runtime_directory.list_other_runtime_base_dirs(environ),
+    )
     for place in places:
         # The directory may be missing, or belong to another user.
         with contextlib.suppress(OSError):
             for directory in place.iterdir():
-                if runtime_directory.is_running(directory):
+                if runtime_directory.is_cluster_running(directory):
                     record = runtime_directory.read_system_record(directory)
                     known = None if record is None else record.configuration
                     yield directory, None if known is None else Path(known)

@@ -18,7 +18,7 @@ from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.util import system_calls
 
 _PROC_LOCKS = Path("/proc/locks")
-_DELETED_LOCK_SUFFIX = "/launcher.lock (deleted)"
+_DELETED_LOCK_PATH_SUFFIX = "/launcher.lock (deleted)"
 """The suffix that /proc shows for a launcher's lock file after its directory was removed.
 
 Launchers of version 0.1.0 hold no process lock.
@@ -89,7 +89,7 @@ def find_launchers_without_lock(base: Path) -> dict[Path, int]:
     found = {}
     for pid, _, target in _iter_open_files(_read_locked_inodes()):
         # If its file system is gone, too, as after a logout, the path begins at the previous root of that.
-        lost = target.removesuffix(_DELETED_LOCK_SUFFIX) if target.endswith(_DELETED_LOCK_SUFFIX) else ""
+        lost = target.removesuffix(_DELETED_LOCK_PATH_SUFFIX) if target.endswith(_DELETED_LOCK_PATH_SUFFIX) else ""
         directory = base.absolute() / Path(lost).name
         if (
             pid not in with_lock

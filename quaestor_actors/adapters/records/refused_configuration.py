@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-REFUSAL_FILE_NAME = "refused.txt"
+REFUSED_CONFIG_FILE_NAME = "refused.txt"
 
 
-def read_refusal(directory: Path) -> tuple[str, ...]:
+def read_configuration_refusal(directory: Path) -> tuple[str, ...]:
     """Return the lines that say why the launcher has refused the changed configuration.
 
     The result is empty if the configuration is in force.
@@ -16,7 +16,7 @@ def read_refusal(directory: Path) -> tuple[str, ...]:
         directory: the cluster's runtime directory. An earlier version has left no record.
     """
     try:
-        text = (directory / REFUSAL_FILE_NAME).read_text(encoding="utf-8", errors="replace")
+        text = (directory / REFUSED_CONFIG_FILE_NAME).read_text(encoding="utf-8", errors="replace")
     except OSError:
         return ()
     return tuple(text.splitlines())

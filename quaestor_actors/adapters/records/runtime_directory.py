@@ -30,15 +30,15 @@ from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.util.running_code import Installation
 
 LOCK_FILE_NAME = "launcher.lock"
-SYSTEM_FILE_NAME = "system.json"
-ADMIN_PID_NAME = "admin.pid"
+ACTOR_SYSTEM_FILE_NAME = "system.json"
+ACTOR_SYSTEM_PID_FILE_NAME = "admin.pid"
 _DEFAULT_ADDRESS = "127.0.0.1"
-LOGS_ERROR_NAME = "logs.error"
+LOG_DIRECTORY_ERROR_FILE_NAME = "logs.error"
 """The name of the file that says why the launcher cannot write the log directory.
 
 A command might hang for ever if it tried that itself.
 """
-COOKIE_COPY_NAME = "groups.cookie"
+COOKIE_COPY_FILE_NAME = "groups.cookie"
 """The name of the runtime directory's copy of the cookie that several hosts share.
 
 The launcher may have got the cookie from its environment, or the original file may hang.
@@ -46,7 +46,7 @@ The launcher may have got the cookie from its environment, or the original file 
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SystemRecord:
+class ActorSystemRecord:
     """The record that tells commands how to reach a running cluster, and how it was started."""
 
     admin_port: int
@@ -63,23 +63,23 @@ class SystemRecord:
     """The path of the cookie, or None if it is in the cluster's runtime directory."""
     host: str = ""
     """The name of this host in a cluster of several hosts, or empty if there is only one."""
-    configured_as: str = ""
+    configured_host_name: str = ""
     """The name of this host in the configuration, or empty if it has none.
 
     It is set even if the configuration has only one host.
     """
-    logs: str | None = None
+    log_directory: str | None = None
     """The cluster's log directory, or None if an earlier version wrote this record."""
     boot: str | None = field(default_factory=read_boot_id)
     """The id of the boot in which the actor system runs, or None in a record of an earlier version."""
-    code: Installation | None = None
+    installation: Installation | None = None
     """The installation of quaestor that the actor system runs, or None if it is unknown."""
 
 
 if TYPE_CHECKING:
 
     class _SystemJson(TypedDict, total=False):
-        """The JSON form of a `SystemRecord`.
+        """The JSON form of a `ActorSystemRecord`.
 
         Other versions write fewer or more keys.
         """
@@ -96,7 +96,7 @@ if TYPE_CHECKING:
         code: tuple[str, int, int] | None
 
 
-def find_base_directory(environ: Mapping[str, str]) -> Path:
+def find_runtime_base_directory(environ: Mapping[str, str]) -> Path:
     """Return the directory with the runtime directories of all clusters of this user.
 
     It is QUAESTOR_RUNTIME_DIR if that is set. Otherwise root has /run/quaestor, and other users have `quaestor` below
@@ -116,7 +116,7 @@ def _build_temp_base_directory() -> Path:
     return Path(tempfile.gettempdir()) / f"quaestor-{os.geteuid()}"
 
 
-def list_other_base_directories(environ: Mapping[str, str]) -> tuple[Path, ...]:
+def list_other_runtime_base_dirs(environ: Mapping[str, str]) -> tuple[Path, ...]:
     """Return the other default places in which this user's runtime directories may be.
 
     A login session has XDG_RUNTIME_DIR; `su`, `sudo` and cron have not. Both must find the same clusters.
@@ -124,7 +124,7 @@ def list_other_base_directories(environ: Mapping[str, str]) -> tuple[Path, ...]:
     if environ.get("QUAESTOR_RUNTIME_DIR") or os.geteuid() == 0:
         return ()
     places = (Path(f"/run/user/{os.geteuid()}/quaestor"), _build_temp_base_directory())
-    return tuple(place for place in places if place != find_base_directory(environ))
+    return tuple(place for place in places if place != find_runtime_base_directory(environ))
 
 
 def find_default_log_directory(environ: Mapping[str, str], cluster: str) -> Path:
@@ -157,9 +157,9 @@ def find_home_directory(environ: Mapping[str, str]) -> Path | None:
 def find_log_directory(environ: Mapping[str, str], directory: Path) -> Path:
     """Return the log directory that a running cluster uses, or else the one that the environment names."""
     record = read_system_record(directory)
-    if record is None or record.logs is None:
+    if record is None or record.log_directory is None:
         return find_default_log_directory(environ, directory.name)
-    return Path(record.logs)
+    return Path(record.log_directory)
 
 
 def make_private_directory(directory: Path, *, variables: str = "QUAESTOR_RUNTIME_DIR or QUAESTOR_LOG_DIR") -> Path:
@@ -254,7 +254,7 @@ class LauncherLock:
             "give this one another clusterConfig.name"
         )
 
-    def is_lost(self) -> bool:
+    def is_lock_file_gone(self) -> bool:
         """Return whether the locked file was removed or replaced, so that another launcher would not see the lock."""
         try:
             named = (self._directory / LOCK_FILE_NAME).lstat()
@@ -297,29 +297,29 @@ def _find_launcher_by_process_lock(directory: Path) -> int | None:
     return unmarked.get(directory.absolute()) if launcher is None else launcher.pid
 
 
-def read_admin_process(directory: Path) -> ProcessId | None:
+def read_actor_system_process(directory: Path) -> ProcessId | None:
     """Return the recorded process of a cluster's actor system, or None if there is no record.
 
     The process may have ended.
     """
     try:
-        pid, ticks = (directory / ADMIN_PID_NAME).read_text(encoding="ascii").split()
+        pid, ticks = (directory / ACTOR_SYSTEM_PID_FILE_NAME).read_text(encoding="ascii").split()
         return ProcessId(pid=int(pid), start_ticks=int(ticks))
     except (OSError, ValueError):
         return None
 
 
-def serialize_admin_process(process: ProcessId) -> bytes:
+def serialize_actor_system_process(process: ProcessId) -> bytes:
     """Return the content of the actor system's pid file, which has its pid and start time."""
     return f"{process.pid} {process.start_ticks}".encode()
 
 
-def find_running_admin(directory: Path) -> ProcessId | None:
+def find_running_actor_system(directory: Path) -> ProcessId | None:
     """Return the recorded process of a cluster's actor system, if it runs.
 
     A runtime directory on a disk survives a reboot. After that, another program may have the same pid and start time.
     """
-    admin = read_admin_process(directory)
+    admin = read_actor_system_process(directory)
     if admin is None or proc_stat.read_start_ticks(admin.pid) != admin.start_ticks:
         return None
     record = read_system_record(directory)
@@ -332,12 +332,12 @@ def find_running_admin(directory: Path) -> ProcessId | None:
         return None
 
 
-def is_running(directory: Path) -> bool:
+def is_cluster_running(directory: Path) -> bool:
     """Return whether a cluster's actor system runs and has published its address."""
-    return find_running_admin(directory) is not None and read_system_record(directory) is not None
+    return find_running_actor_system(directory) is not None and read_system_record(directory) is not None
 
 
-def serialize_system_record(record: SystemRecord) -> bytes:
+def serialize_system_record(record: ActorSystemRecord) -> bytes:
     """Return the JSON content of the file that tells commands how to reach the actor system."""
     document: _SystemJson = {
         "admin_port": record.admin_port,
@@ -346,29 +346,29 @@ def serialize_system_record(record: SystemRecord) -> bytes:
         "address": record.address,
         "cookie_file": record.cookie_file,
         "host": record.host,
-        "configured_as": record.configured_as,
-        "logs": record.logs,
+        "configured_as": record.configured_host_name,
+        "logs": record.log_directory,
         "boot": record.boot,
-        "code": record.code,
+        "code": record.installation,
     }
     return json.dumps(document).encode()
 
 
-def read_system_record(directory: Path) -> SystemRecord | None:
+def read_system_record(directory: Path) -> ActorSystemRecord | None:
     """Return the published record of the actor system, or None if there is no usable one."""
     try:
-        document: _SystemJson = json.loads((directory / SYSTEM_FILE_NAME).read_text(encoding="utf-8"))
-        return SystemRecord(
+        document: _SystemJson = json.loads((directory / ACTOR_SYSTEM_FILE_NAME).read_text(encoding="utf-8"))
+        return ActorSystemRecord(
             admin_port=document["admin_port"],
             root_address=document["root_address"],
             configuration=document.get("configuration"),
             address=document.get("address", _DEFAULT_ADDRESS),
             cookie_file=document.get("cookie_file"),
             host=document.get("host", ""),
-            configured_as=document.get("configured_as", ""),
-            logs=document.get("logs"),
+            configured_host_name=document.get("configured_as", ""),
+            log_directory=document.get("logs"),
             boot=document.get("boot"),
-            code=Installation(*code) if (code := document.get("code")) else None,
+            installation=Installation(*code) if (code := document.get("code")) else None,
         )
     except (OSError, ValueError, KeyError, TypeError):
         return None

@@ -42,7 +42,7 @@ _DEFAULT_MEMBER = SupervisedMember(member_id="")
 
 if TYPE_CHECKING:
 
-    class _LineJson(TypedDict, total=False):
+    class _JournalLineJson(TypedDict, total=False):
         """The JSON form of one line in an agent's state file.
 
         The first line has `version` and `boot`. Each other line has `member`, `gone` or `group`.
@@ -54,7 +54,7 @@ if TYPE_CHECKING:
         newer: _NewerMemberJson
         gone: str
         """The name of a member that the agent no longer has."""
-        group: _AgentJson
+        group: _AgentStateJson
 
     class _MemberJson(TypedDict):
         """The JSON form of a member, limited to the keys that version 0.1.0 knows.
@@ -115,7 +115,7 @@ if TYPE_CHECKING:
         pid: int
         start_ticks: int
 
-    class _AgentJson(TypedDict):
+    class _AgentStateJson(TypedDict):
         """The JSON form of an agent's state, without its members.
 
         Earlier versions do not write the optional keys.
@@ -153,13 +153,13 @@ if TYPE_CHECKING:
         most: NotRequired[int | None]
 
 
-class StateFile:
+class AgentStateFile:
     """The file that stores the state of one agent and its members, as a journal of changes."""
 
     def __init__(self, path: Path) -> None:
         """Store the file's path, without opening it."""
         self.path = path
-        self._saved_group: AgentState | None = None
+        self._saved_agent_state: AgentState | None = None
         """The agent state that the file holds, or None if it is unknown.
 
         If it is unknown, the next save replaces the file.
@@ -176,22 +176,22 @@ class StateFile:
         Raises:
             OSError: the write has failed; the next save writes a whole new file.
         """
-        before, self._saved_group = self._saved_group, None
+        before, self._saved_agent_state = self._saved_agent_state, None
         is_long = self._line_count > 2 * len(group.members) + MAX_OUTDATED_LINES
         if before is None or is_long or _read_inode_and_size(self.path) != self._saved_inode_and_size:
             self._rewrite_file(group)
         elif changes := list(_iter_change_records(before, group)):
             self._append_records(changes)
-        self._saved_group = group
+        self._saved_agent_state = group
 
     def _rewrite_file(self, group: AgentState) -> None:
-        header: _LineJson = {"version": FORMAT_VERSION, "boot": read_boot_id()}
+        header: _JournalLineJson = {"version": FORMAT_VERSION, "boot": read_boot_id()}
         records = [header, *_iter_change_records(AgentState(), group)]
         write_atomically(self.path, _format_json_lines(records))
         self._line_count = len(records)
         self._saved_inode_and_size = _read_inode_and_size(self.path)
 
-    def _append_records(self, records: list[_LineJson]) -> None:
+    def _append_records(self, records: list[_JournalLineJson]) -> None:
         data = _format_json_lines(records).encode()
         journal = os.open(self.path, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC)
         try:
@@ -228,7 +228,7 @@ class StateFile:
                 elif isinstance(record.get("gone"), str):
                     members.pop(record["gone"], None)
                 elif isinstance(record.get("group"), dict):
-                    group = _parse_group_state(record["group"])
+                    group = _parse_agent_state(record["group"])
         # A version that does not know successors stops them, because they are not configured.
         successors = {
             strip_successor_suffix(name): members.pop(name)
@@ -240,7 +240,7 @@ class StateFile:
     def remove(self) -> None:
         """Remove the file, after all members have stopped."""
         self.path.unlink(missing_ok=True)
-        self._saved_group = None
+        self._saved_agent_state = None
 
 
 def _read_inode_and_size(path: Path) -> tuple[int, int] | None:
@@ -251,19 +251,19 @@ def _read_inode_and_size(path: Path) -> tuple[int, int] | None:
     return found.st_ino, found.st_size
 
 
-def _format_json_lines(records: list[_LineJson]) -> str:
+def _format_json_lines(records: list[_JournalLineJson]) -> str:
     return "".join(json.dumps(record, separators=(",", ":")) + "\n" for record in records)
 
 
-def _parse_json_line(line: str) -> _LineJson | None:
+def _parse_json_line(line: str) -> _JournalLineJson | None:
     try:
         record = json.loads(line)
     except ValueError:
         return None
-    return cast("_LineJson", record) if isinstance(record, dict) else None
+    return cast("_JournalLineJson", record) if isinstance(record, dict) else None
 
 
-def _iter_change_records(before: AgentState, after: AgentState) -> Iterator[_LineJson]:
+def _iter_change_records(before: AgentState, after: AgentState) -> Iterator[_JournalLineJson]:
     for name, member in after.members.items():
         if before.members.get(name) is not member:
             yield _serialize_member(member)
@@ -274,11 +274,11 @@ def _iter_change_records(before: AgentState, after: AgentState) -> Iterator[_Lin
     gone += [to_successor_id(name) for name in before.successors if name not in after.successors]
     for name in gone:
         yield {"gone": name}
-    if _serialize_group_state(before) != _serialize_group_state(after):
-        yield {"group": _serialize_group_state(after)}
+    if _serialize_agent_state(before) != _serialize_agent_state(after):
+        yield {"group": _serialize_agent_state(after)}
 
 
-def _serialize_group_state(group: AgentState) -> _AgentJson:
+def _serialize_agent_state(group: AgentState) -> _AgentStateJson:
     return {
         "phase": group.phase.value,
         "reason": group.reason,
@@ -292,26 +292,26 @@ def _serialize_group_state(group: AgentState) -> _AgentJson:
             "aborted": group.rollout.abort_reason,
             "number": group.rollout.number,
         },
-        "unconfirmed": sorted(group.offers.unconfirmed_members),
-        "former_calls": {service: list(calls) for service, calls in group.call_watch.final_old_calls.items()},
+        "unconfirmed": sorted(group.pending_offers.unconfirmed_members),
+        "former_calls": {service: list(calls) for service, calls in group.call_monitor.final_old_version_calls.items()},
         "kept": group.is_supervised,
         "has_completed": group.has_completed,
-        "has_time_limit": group.has_time_limit,
+        "has_time_limit": group.has_blocked_change,
         "trial": {
             "number": group.trial.change_number,
-            "taken": dict(group.trial.switched_at),
-            "attempts": dict(group.trial.unproven_since),
-            "served": sorted(group.trial.previously_serving),
+            "taken": dict(group.trial.switch_time_by_member),
+            "attempts": dict(group.trial.unproven_switch_times),
+            "served": sorted(group.trial.previously_serving_members),
             "proven": group.trial.is_proven,
             "stopped": group.trial.stop_reason,
             "stage": group.trial.stage.value,
-            "released": sorted(group.trial.released_members),
+            "released": sorted(group.trial.early_stopped_members),
             "most": group.trial.max_members,
         },
     }
 
 
-def _serialize_member(member: SupervisedMember) -> _LineJson:
+def _serialize_member(member: SupervisedMember) -> _JournalLineJson:
     process = member.process
     document: _MemberJson = {
         "member_id": member.member_id,
@@ -319,25 +319,25 @@ def _serialize_member(member: SupervisedMember) -> _LineJson:
         "reason": member.reason,
         "since": member.since,
         "incarnation": member.incarnation,
-        "retired": member.retired,
+        "retired": member.retired_incarnation,
         "process": None if process is None else {"pid": process.pid, "start_ticks": process.start_ticks},
         "port": member.port,
-        "foreign": member.foreign,
+        "foreign": member.has_foreign_process,
         "fingerprint": member.fingerprint,
         "configured": member.configured,
-        "wanted": member.wanted,
-        "planned": member.planned,
-        "forced": member.forced,
+        "wanted": member.should_run,
+        "planned": member.is_restart_planned,
+        "forced": member.is_stop_forced,
         "afterwards": member.afterwards,
         "drained": member.drained,
         "completed": member.completed,
         "cause": member.cause,
-        "failures": member.failures,
+        "failures": member.consecutive_failures,
         "failed_starts": member.failed_starts,
         "failed_checks": member.failed_checks,
         "health": None if member.health is Health.BUSY else member.health,
         "check": member.check,
-        "check_pending": member.check_pending,
+        "check_pending": member.is_check_pending,
         "deadline": member.deadline,
         "recycle_at": member.recycle_at,
         "due": member.due,
@@ -362,7 +362,7 @@ def _serialize_newer_fields(member: SupervisedMember) -> _NewerMemberJson:
     return newer
 
 
-def _parse_group_state(document: _AgentJson) -> AgentState:
+def _parse_agent_state(document: _AgentStateJson) -> AgentState:
     return AgentState(
         phase=AgentPhase(document["phase"]),
         reason=str(document["reason"]),
@@ -370,11 +370,13 @@ def _parse_group_state(document: _AgentJson) -> AgentState:
         held_members=frozenset(str(name) for name in document["held"]),
         retired_incarnations=_parse_int_mapping(document["retired"]),
         rollout=_parse_rollout(document["rollout"]),
-        offers=PendingOffers(unconfirmed_members=frozenset(str(name) for name in document.get("unconfirmed", ()))),
-        call_watch=CallMonitorState(final_old_calls=_parse_calls(document.get("former_calls", {}))),
+        pending_offers=PendingOffers(
+            unconfirmed_members=frozenset(str(name) for name in document.get("unconfirmed", ()))
+        ),
+        call_monitor=CallMonitorState(final_old_version_calls=_parse_call_counts(document.get("former_calls", {}))),
         is_supervised=bool(document.get("kept")),
         has_completed=bool(document.get("has_completed")),
-        has_time_limit=bool(document.get("has_time_limit")),
+        has_blocked_change=bool(document.get("has_time_limit")),
         trial=_parse_trial(document["trial"]) if "trial" in document else Trial(),
     )
 
@@ -387,7 +389,7 @@ def _parse_time_mapping(document: Mapping[str, float]) -> Mapping[str, float]:
     return MappingProxyType({str(name): float(at) for name, at in document.items()})
 
 
-def _parse_calls(document: Mapping[str, list[int]]) -> Mapping[str, CallCounts]:
+def _parse_call_counts(document: Mapping[str, list[int]]) -> Mapping[str, CallCounts]:
     return MappingProxyType(
         {str(name): CallCounts(int(ended), int(failed)) for name, (ended, failed) in document.items()}
     )
@@ -410,14 +412,14 @@ def _parse_trial(document: _TrialJson) -> Trial:
     """
     return Trial(
         change_number=int(document["number"]),
-        switched_at=_parse_time_mapping(document["taken"]),
-        unproven_since=_parse_time_mapping(document["attempts"]),
-        previously_serving=frozenset(map(str, document.get("served", ()))),
+        switch_time_by_member=_parse_time_mapping(document["taken"]),
+        unproven_switch_times=_parse_time_mapping(document["attempts"]),
+        previously_serving_members=frozenset(map(str, document.get("served", ()))),
         is_proven=bool(document["proven"]),
         stop_reason=str(document["stopped"]),
         # Version 0.2.0 has no stages, and has begun to replace members if any has the change.
         stage=TrialStage(document.get("stage", TrialStage.REPLACE if document["taken"] else TrialStage.WAIT)),
-        released_members=frozenset(map(str, document.get("released", ()))),
+        early_stopped_members=frozenset(map(str, document.get("released", ()))),
         max_members=None if (most := document.get("most")) is None else int(most),
     )
 
@@ -431,25 +433,25 @@ def _parse_member(document: _MergedMemberJson) -> SupervisedMember:
         reason=document.get("reason", _DEFAULT_MEMBER.reason),
         since=document.get("since", _DEFAULT_MEMBER.since),
         incarnation=document["incarnation"],
-        retired=document.get("retired", _DEFAULT_MEMBER.retired),
+        retired_incarnation=document.get("retired", _DEFAULT_MEMBER.retired_incarnation),
         process=None if document["process"] is None else ProcessId(**document["process"]),
         port=document.get("port", _DEFAULT_MEMBER.port),
-        foreign=document.get("foreign", _DEFAULT_MEMBER.foreign),
+        has_foreign_process=document.get("foreign", _DEFAULT_MEMBER.has_foreign_process),
         fingerprint=document.get("fingerprint", _DEFAULT_MEMBER.fingerprint),
         configured=document.get("configured", _DEFAULT_MEMBER.configured),
-        wanted=document.get("wanted", _DEFAULT_MEMBER.wanted),
-        planned=document.get("planned", _DEFAULT_MEMBER.planned),
-        forced=document.get("forced", _DEFAULT_MEMBER.forced),
+        should_run=document.get("wanted", _DEFAULT_MEMBER.should_run),
+        is_restart_planned=document.get("planned", _DEFAULT_MEMBER.is_restart_planned),
+        is_stop_forced=document.get("forced", _DEFAULT_MEMBER.is_stop_forced),
         afterwards=MemberState(document["afterwards"]),
         drained=document.get("drained", _DEFAULT_MEMBER.drained),
         completed=document.get("completed", _DEFAULT_MEMBER.completed),
         cause=document.get("cause", _DEFAULT_MEMBER.cause),
-        failures=document.get("failures", _DEFAULT_MEMBER.failures),
+        consecutive_failures=document.get("failures", _DEFAULT_MEMBER.consecutive_failures),
         failed_starts=document.get("failed_starts", _DEFAULT_MEMBER.failed_starts),
         failed_checks=document.get("failed_checks", _DEFAULT_MEMBER.failed_checks),
         health=None if document["health"] is None else Health(document["health"]),
         check=document.get("check", _DEFAULT_MEMBER.check),
-        check_pending=document.get("check_pending", _DEFAULT_MEMBER.check_pending),
+        is_check_pending=document.get("check_pending", _DEFAULT_MEMBER.is_check_pending),
         deadline=document.get("deadline", _DEFAULT_MEMBER.deadline),
         recycle_at=document.get("recycle_at", _DEFAULT_MEMBER.recycle_at),
         due=document.get("due", _DEFAULT_MEMBER.due),

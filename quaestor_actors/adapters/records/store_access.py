@@ -20,18 +20,18 @@ from quaestor_actors.errors import OperationError
 from quaestor_actors.util import system_calls
 from quaestor_actors.util.atomic_file import write_atomically
 
-TIMEOUT_S = 10.0
+LAUNCHER_REQUEST_TIMEOUT_S = 10.0
 _BINARY_SAFE_ENCODING = "latin-1"
 
 
 if TYPE_CHECKING:
 
-    class _AnswerJson(TypedDict):
+    class _EtcdFilesResponseJson(TypedDict):
         files: dict[str, str]
         refusal: str
 
 
-def derive_socket_address(directory: Path) -> str:
+def derive_launcher_socket_address(directory: Path) -> str:
     """Return the abstract socket address at which a cluster's launcher hands out its etcd settings."""
     return f"\0quaestor-etcd-{_hash_directory_path(directory)}"
 
@@ -48,7 +48,7 @@ def _hash_directory_path(directory: Path) -> str:
     return hashlib.sha256(os.fsencode(directory.absolute())).hexdigest()[:16]
 
 
-def send_files(connection: socket.socket, files: Mapping[str, bytes], *, refusal: str = "") -> None:
+def send_etcd_access_files(connection: socket.socket, files: Mapping[str, bytes], *, refusal: str = "") -> None:
     """Send the files with etcd's settings to a peers daemon, or the reason for refusing them.
 
     They travel in a file in memory, so that the sender never waits.
@@ -57,14 +57,14 @@ def send_files(connection: socket.socket, files: Mapping[str, bytes], *, refusal
         OSError: the other side has gone.
     """
     texts = {name: content.decode(_BINARY_SAFE_ENCODING) for name, content in files.items()}
-    answer: _AnswerJson = {"files": texts, "refusal": refusal}
+    answer: _EtcdFilesResponseJson = {"files": texts, "refusal": refusal}
     with os.fdopen(system_calls.memfd_create("quaestor-etcd"), "w+b") as file:
         file.write(json.dumps(answer).encode())
         file.seek(0)
         socket.send_fds(connection, [b"\n"], [file.fileno()])
 
 
-def update_copied_files(directory: Path) -> None:
+def update_etcd_access_files(directory: Path) -> None:
     """Fetch the files with etcd's settings from a cluster's launcher, and update the local copies.
 
     Only the files that have changed are written.
@@ -73,7 +73,7 @@ def update_copied_files(directory: Path) -> None:
         OperationError: it does not answer or refuses, or the files cannot be written.
     """
     try:
-        answer: _AnswerJson = json.loads(_request_files(directory))
+        answer: _EtcdFilesResponseJson = json.loads(_request_files_from_launcher(directory))
     except OSError as error:
         raise OperationError(f"its launcher does not answer: {error.strerror or error}") from error
     if answer["refusal"]:
@@ -92,10 +92,10 @@ def update_copied_files(directory: Path) -> None:
         raise OperationError(f"cannot write {copy}: {error.strerror}") from error
 
 
-def _request_files(directory: Path) -> bytes:
+def _request_files_from_launcher(directory: Path) -> bytes:
     with socket.socket(socket.AF_UNIX) as connection:
-        connection.settimeout(TIMEOUT_S)
-        connection.connect(derive_socket_address(directory))
+        connection.settimeout(LAUNCHER_REQUEST_TIMEOUT_S)
+        connection.connect(derive_launcher_socket_address(directory))
         # Anyone may take an abstract address, and only root starts members as other users.
         if (uid := read_peer_uid(connection)) != 0:
             raise OperationError(f"a process of uid {uid} answers in place of its launcher")

@@ -11,14 +11,14 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, NotRequired, TypedDict
 
-from quaestor_actors.adapters.records.runtime_directory import COOKIE_COPY_NAME
+from quaestor_actors.adapters.records.runtime_directory import COOKIE_COPY_FILE_NAME
 from quaestor_actors.core.environment import STORE_USER_VARIABLE
 from quaestor_actors.core.etcd.agent import manages_etcd
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import ClusterSpec, StoreSpec
 
 STORES_FILE_NAME = "stores.json"
-IDENTITY_NAME = "groups.identity"
+IDENTITY_FILE_NAME = "groups.identity"
 """The name of the file with the certificate and key that another user's daemon gets.
 
 They replace the cookie in that user's copy of the files.
@@ -57,13 +57,13 @@ class ClusterHost(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ClusterStores:
+class ClusterEtcdSettings:
     """A cluster's etcd servers, with what the peers daemon must know about its hosts and services."""
 
     stores: tuple[StoreSpec, ...]
     """The connection settings of the cluster's etcds, or an empty tuple if it has none."""
     has_other_hosts: bool
-    keeps_etcd: bool = False
+    has_managed_etcd: bool = False
     """Whether the cluster has started its etcd itself, in which case that etcd loses no data."""
     services: Mapping[str, frozenset[str]] = field(default_factory=dict)
     """The services that each agent registers for its members."""
@@ -105,7 +105,7 @@ def _serialize_store(store: StoreSpec, *, default_user: str | None) -> _StoreJso
     }
 
 
-def read_stores(directory: Path, *, cookie_name: str = COOKIE_COPY_NAME) -> ClusterStores | None:
+def read_stores(directory: Path, *, cookie_name: str = COOKIE_COPY_FILE_NAME) -> ClusterEtcdSettings | None:
     """Read a cluster's etcd settings from `stores.json`, or return None if that is missing.
 
     A file of another version counts as missing.
@@ -135,10 +135,10 @@ def read_stores(directory: Path, *, cookie_name: str = COOKIE_COPY_NAME) -> Clus
         )
         services = {str(agent): frozenset(map(str, names)) for agent, names in document.get("services", {}).items()}
         own = document.get("host")
-        return ClusterStores(
+        return ClusterEtcdSettings(
             stores=stores,
             has_other_hosts=bool(document["has_other_hosts"]),
-            keeps_etcd=bool(document.get("keeps_etcd")),
+            has_managed_etcd=bool(document.get("keeps_etcd")),
             services=services,
             host=None if own is None else ClusterHost(str(own[0]), str(own[1]), str(directory / cookie_name)),
         )

@@ -36,7 +36,7 @@ def may_adopt_lease(path: Path, *, now: float, ttl_s: float) -> bool:
         before = Takeovers(int(document["count"]), float(document["first_at"]), float(document["last_at"]))
     except (OSError, ValueError, KeyError, TypeError):
         before = Takeovers()
-    after = before.add(now, ttl_s)
+    after = before.with_takeover(now, ttl_s)
     document = {"count": after.count, "first_at": after.first_at, "last_at": after.last_at}
     try:
         write_atomically(path, json.dumps(document))

@@ -40,11 +40,11 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SavedTerm:
+class SavedLeaseTerm:
     """The saved term of a host's lease, with the floating members that the host may run during it."""
 
     term: LeaseTerm | None
-    margin_s: float
+    kill_margin_s: float
     """The seconds before the end of the lease's term at which floating members are killed."""
     agents: frozenset[str] = frozenset()
     """The floating agents, including previous ones whose members may still run."""
@@ -52,12 +52,12 @@ class SavedTerm:
     """The members that may run, each with its fencing token."""
 
     @property
-    def stops_at(self) -> float:
+    def members_stop_at(self) -> float:
         """The time from which no floating member may run, in seconds since the boot."""
-        return -math.inf if self.term is None else self.term.ends_at - self.margin_s
+        return -math.inf if self.term is None else self.term.ends_at - self.kill_margin_s
 
 
-class TermFile:
+class LeaseTermFile:
     """The file that says which floating members this host may run, and until when.
 
     A damaged file, or one of an earlier boot, counts as missing.
@@ -67,16 +67,16 @@ class TermFile:
         """Store the file's path, without opening it."""
         self._path = directory / TERM_FILE_NAME
 
-    def load(self) -> SavedTerm | None:
+    def load(self) -> SavedLeaseTerm | None:
         """Return the saved term of the host's lease, or None if there is no usable file."""
         try:
             document: _TermFileJson = json.loads(self._path.read_text(encoding="utf-8"))
             if (document["version"], document["boot"]) != (FORMAT_VERSION, read_boot_id()):
                 return None
             term = document["term"]
-            return SavedTerm(
+            return SavedLeaseTerm(
                 term=None if term is None else LeaseTerm(lease=int(term["lease"]), ends_at=float(term["ends_at"])),
-                margin_s=float(document["margin_s"]),
+                kill_margin_s=float(document["margin_s"]),
                 agents=frozenset(map(str, document["agents"])),
                 tokens_by_slot={
                     Slot(str(agent), int(number)): int(token) for agent, number, token in document["granted"]
@@ -85,7 +85,7 @@ class TermFile:
         except (FileNotFoundError, ValueError, KeyError, TypeError):
             return None
 
-    def save(self, saved_term: SavedTerm) -> None:
+    def save(self, saved_term: SavedLeaseTerm) -> None:
         """Write the term of the host's lease, with its floating members, to the file.
 
         Raises:
@@ -96,7 +96,7 @@ class TermFile:
             "version": FORMAT_VERSION,
             "boot": read_boot_id(),
             "term": None if term is None else {"lease": term.lease, "ends_at": term.ends_at},
-            "margin_s": saved_term.margin_s,
+            "margin_s": saved_term.kill_margin_s,
             "agents": sorted(saved_term.agents),
             "granted": [(slot.agent, slot.number, token) for slot, token in sorted(saved_term.tokens_by_slot.items())],
         }
@@ -117,6 +117,6 @@ class TermFile:
         found = self.load()
         if found is None or found.tokens_by_slot.get(slot) != token:
             return "this host may not run it now"
-        if now >= found.stops_at:
+        if now >= found.members_stop_at:
             return "this host may not run it any more: its lease could not be kept alive"
         return None

@@ -22,11 +22,11 @@ Each sample reads all processes, and an idle API must use almost no CPU.
 """
 RETENTION_S = 3600.0
 
-Sample = tuple[float | None, int | None, float | None]
+UsageSample = tuple[float | None, int | None, float | None]
 """A member's usage: percent of one CPU, resident bytes, and load."""
 
 
-def write_samples(logs: Path, at: float, samples: Mapping[str, Sample]) -> None:
+def write_samples(logs: Path, at: float, samples: Mapping[str, UsageSample]) -> None:
     """Write one usage sample of every member, replacing the file from an hour earlier.
 
     Args:
@@ -42,18 +42,18 @@ def write_samples(logs: Path, at: float, samples: Mapping[str, Sample]) -> None:
     text = lines.replace('],["', ']\n["')
     bounded.write_with_timeout(
         logs / USAGE_DIRECTORY_NAME,
-        _write_step_file,
+        _write_sample_file,
         logs / USAGE_DIRECTORY_NAME / str(int(at % RETENTION_S // SAMPLE_INTERVAL_S)),
         f"{at:.1f}\n{text}\n",
     )
 
 
-def _write_step_file(path: Path, text: str) -> None:
+def _write_sample_file(path: Path, text: str) -> None:
     path.parent.mkdir(mode=0o700, exist_ok=True)
     write_atomically(path, text)
 
 
-def read_samples(logs: Path, member: str, now: float) -> list[tuple[float, Sample]]:
+def read_samples(logs: Path, member: str, now: float) -> list[tuple[float, UsageSample]]:
     """Return the samples of a member within the last hour with their times, the oldest first.
 
     Raises:
@@ -68,17 +68,17 @@ def read_samples(logs: Path, member: str, now: float) -> list[tuple[float, Sampl
     return sorted(recent, key=lambda each: each[0])
 
 
-def _read_member_samples(directory: Path, line_prefix: bytes) -> list[tuple[float, Sample] | None]:
+def _read_member_samples(directory: Path, line_prefix: bytes) -> list[tuple[float, UsageSample] | None]:
     return [_read_sample(path, line_prefix) for path in directory.glob("[0-9]*")]
 
 
-def _read_sample(path: Path, line_prefix: bytes) -> tuple[float, Sample] | None:
+def _read_sample(path: Path, line_prefix: bytes) -> tuple[float, UsageSample] | None:
     """Return the time and one member's usage from a sample file, or None if it is missing or damaged.
 
     The member's line begins with `line_prefix`.
     """
     try:
-        content = paths.read_regular(path)
+        content = paths.read_regular_file(path)
         start = content.index(line_prefix) + 1
         _, cpu_percent, memory_bytes, load = json.loads(content[start : content.index(b"\n", start)])
         return float(content[: content.index(b"\n")]), (cpu_percent, memory_bytes, load)

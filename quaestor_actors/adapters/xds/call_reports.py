@@ -17,7 +17,7 @@ from quaestor_actors.adapters.xds.streams import format_client_version
 from quaestor_actors.core.balancing.ejection import CallCounts
 from quaestor_actors.core.balancing.traffic import ClientReport
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.xds.call_reports import AbandonedCallDetector, LocalityCalls, attribute_calls
+from quaestor_actors.core.xds.call_reports import AbandonedCallDetector, LocalityCalls, attribute_calls_to_members
 from quaestor_actors.core.xds.localities import XdsService
 from quaestor_actors.core.xds.user_agents import detect_dialect
 
@@ -27,13 +27,13 @@ REPORT_INTERVAL_S = 1
 DELAY_AFTER_REPORT_S = 0.25
 """The delay after each report, so that a client that ignores the interval cannot occupy the loop."""
 
-MAX_ENTRIES = 10_000
+MAX_REPORT_ENTRIES = 10_000
 """The maximum number of services, and of localities, that are read from one client report.
 
 The limit of the localities is for all services together.
 """
 
-OnCalls = Callable[[ClientReport], None]
+CallReportCallback = Callable[[ClientReport], None]
 
 _LRS_SERVICE_NAME = "envoy.service.load_stats.v3.LoadReportingService"
 
@@ -44,7 +44,7 @@ class CallReportService:
     It reads their streams on the event loop.
     """
 
-    def __init__(self, services: Mapping[str, XdsService], on_calls: OnCalls) -> None:
+    def __init__(self, services: Mapping[str, XdsService], on_calls: CallReportCallback) -> None:
         """Store the live mapping of services by xDS name, and the callback that gets all reports."""
         self._services = services
         self._on_calls = on_calls
@@ -72,7 +72,7 @@ class CallReportService:
         try:
             while (report := await _read_report(context)) is not None:
                 by_service = _group_by_service(report)
-                calls = self._attribute_to_locations(
+                calls = self._attribute_calls_to_locations(
                     by_service if has_caller_errors else abandoned.add_abandoned_calls(by_service)
                 )
                 # A report leaves out the services without calls.
@@ -84,13 +84,13 @@ class CallReportService:
             for service in busy:
                 self._on_calls(ClientReport(client, service, {}, {}, has_caller_errors))
 
-    def _attribute_to_locations(
+    def _attribute_calls_to_locations(
         self, report: Mapping[str, Sequence[LocalityCalls]]
     ) -> dict[tuple[str, str], tuple[dict[Location, CallCounts], dict[Location, int]]]:
         found = {}
         for name, reported in report.items():
             if (service := self._services.get(name)) is not None:
-                ended, running = attribute_calls(service, reported)
+                ended, running = attribute_calls_to_members(service, reported)
                 if ended or running:
                     location = service.members[0].location
                     found[location.scope, location.service_name] = ended, running
@@ -107,10 +107,10 @@ async def _read_report(context: grpc.aio.ServicerContext[Any, Any]) -> lrs_pb2.L
 
 
 def _group_by_service(report: lrs_pb2.LoadStatsRequest) -> Mapping[str, Sequence[LocalityCalls]]:
-    clusters = islice(report.cluster_stats, MAX_ENTRIES)
+    clusters = islice(report.cluster_stats, MAX_REPORT_ENTRIES)
     entries = ((cluster.cluster_name, each) for cluster in clusters for each in cluster.upstream_locality_stats)
     found = defaultdict[str, list[LocalityCalls]](list)
-    for name, each in islice(entries, MAX_ENTRIES):
+    for name, each in islice(entries, MAX_REPORT_ENTRIES):
         found[name].append(
             LocalityCalls(
                 locality=each.locality.zone,

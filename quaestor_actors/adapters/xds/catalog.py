@@ -19,7 +19,7 @@ from quaestor_actors.core.xds.localities import (
     XdsBalancingPolicy,
     XdsService,
     build_localities,
-    choose_policy,
+    choose_balancing_policy,
 )
 from quaestor_actors.core.xds.stream import ResourceKind, XdsResponse
 from quaestor_actors.core.xds.user_agents import ClientDialect
@@ -30,7 +30,7 @@ TYPE_URLS: Mapping[ResourceKind, str] = {
     ResourceKind.LISTENER: "type.googleapis.com/envoy.config.listener.v3.Listener",
 }
 
-_Resource = tuple[str, any_pb2.Any]
+_VersionedResource = tuple[str, any_pb2.Any]
 """An xDS resource, as a pair of its version and its content.
 
 The version follows from the content alone.
@@ -50,7 +50,7 @@ class ServiceResourceCache:
 
         `find_spec` returns the settings of a service by its name.
         """
-        self.is_complete = False
+        self.has_all_services = False
         """Whether all services are known yet.
 
         Until then, no client is told that a service has no members.
@@ -64,15 +64,17 @@ class ServiceResourceCache:
         """A cache of serialized xDS responses, keyed by the response and whether it is a delta."""
         self._find_spec = find_spec
         self._resources_by_service: dict[
-            str, tuple[XdsService, dict[tuple[ResourceKind, ClientDialect, str | None], _Resource]]
+            str, tuple[XdsService, dict[tuple[ResourceKind, ClientDialect, str | None], _VersionedResource]]
         ] = {}
         """The cached xDS resources of each service, with the service state from which they were built."""
 
-    def find_resource(self, kind: ResourceKind, name: str, dialect: ClientDialect, host: str) -> _Resource | None:
+    def find_resource(
+        self, kind: ResourceKind, name: str, dialect: ClientDialect, host: str
+    ) -> _VersionedResource | None:
         """Return the xDS resource for a client's dialect and host, or None if it is not known yet."""
         if kind is ResourceKind.LISTENER:
             return _build_listener(self._find_spec(name))
-        if not self.is_complete:
+        if not self.has_all_services:
             return None
         service = self.services_by_name.get(name)
         if service is None:
@@ -115,13 +117,13 @@ class ClientCatalog:
         """
         if kind is ResourceKind.LISTENER:
             return ()
-        return self._services.services_by_name.keys() if self._services.is_complete else None
+        return self._services.services_by_name.keys() if self._services.has_all_services else None
 
     def has_members(self, name: str) -> bool:
         """Return whether a service has members, or may have some."""
         service = self._services.services_by_name.get(name)
         return (
-            not self._services.is_complete
+            not self._services.has_all_services
             if service is None
             else service.is_awaiting_addresses or bool(service.members)
         )
@@ -143,10 +145,10 @@ class ClientCatalog:
             cache[key] = self._encode_delta(response) if is_delta else self._encode_state_of_the_world(response)
         return cache[key]
 
-    def _find_resource(self, kind: ResourceKind, name: str) -> _Resource | None:
+    def _find_resource(self, kind: ResourceKind, name: str) -> _VersionedResource | None:
         return self._services.find_resource(kind, name, self._dialect, self._host)
 
-    def _require_resource(self, kind: ResourceKind, name: str) -> _Resource:
+    def _require_resource(self, kind: ResourceKind, name: str) -> _VersionedResource:
         found = self._find_resource(kind, name)
         # Its version was asked a moment ago, on the same thread.
         assert found is not None  # noqa: S101
@@ -180,12 +182,12 @@ _MAX_CACHED_RESOURCES = 1024
 
 
 @lru_cache(maxsize=_MAX_CACHED_RESOURCES)
-def _build_listener(spec: ServiceSpec) -> _Resource:
+def _build_listener(spec: ServiceSpec) -> _VersionedResource:
     return _add_version(resources.build_listener(spec))
 
 
-def _build_cluster(service: XdsService, dialect: ClientDialect) -> _Resource:
-    policy = choose_policy(service, dialect)
+def _build_cluster(service: XdsService, dialect: ClientDialect) -> _VersionedResource:
+    policy = choose_balancing_policy(service, dialect)
     return _build_cached_cluster(
         service.spec, policy, service.tls, needs_reports=service.needs_call_reports, dialect=dialect
     )
@@ -199,23 +201,25 @@ def _build_cached_cluster(
     *,
     needs_reports: bool,
     dialect: ClientDialect,
-) -> _Resource:
+) -> _VersionedResource:
     return _add_version(
         resources.build_cluster(spec, policy, tls, needs_reports=needs_reports, is_envoy=dialect.is_envoy)
     )
 
 
-def _build_endpoints(service: XdsService, dialect: ClientDialect, preferred_host: str | None) -> _Resource:
+def _build_endpoints(service: XdsService, dialect: ClientDialect, preferred_host: str | None) -> _VersionedResource:
     found = build_localities(service, dialect, preferred_host=preferred_host)
-    weighs_members = dialect.is_envoy and choose_policy(service, dialect) is not XdsBalancingPolicy.BY_LOCALITY
+    weighs_members = (
+        dialect.is_envoy and choose_balancing_policy(service, dialect) is not XdsBalancingPolicy.BY_LOCALITY
+    )
     return _add_version(resources.build_endpoints(service.spec.name, found, weighs_members=weighs_members))
 
 
 @lru_cache(maxsize=_MAX_CACHED_RESOURCES)
-def _build_empty_endpoints(name: str) -> _Resource:
+def _build_empty_endpoints(name: str) -> _VersionedResource:
     """Return the xDS endpoints resource of a service that has no members."""
     return _add_version(resources.build_endpoints(name, ()))
 
 
-def _add_version(content: any_pb2.Any) -> _Resource:
+def _add_version(content: any_pb2.Any) -> _VersionedResource:
     return blake2b(content.value, digest_size=8).hexdigest(), content

@@ -18,14 +18,19 @@ from quaestor_actors.adapters.connections.cookie_identity import list_own_addres
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.listening import listen
 from quaestor_actors.adapters.connections.tls import load_server_certificate
-from quaestor_actors.adapters.xds.call_reports import CallReportService, OnCalls
+from quaestor_actors.adapters.xds.call_reports import CallReportCallback, CallReportService
 from quaestor_actors.adapters.xds.catalog import ClientCatalog, ServiceResourceCache
-from quaestor_actors.adapters.xds.streams import XdsStreams, format_client_version
-from quaestor_actors.core.balancing.live_view import LiveEntry, LiveView, list_usable_entries, select_majority_transport
+from quaestor_actors.adapters.xds.streams import XdsDiscoveryService, format_client_version
+from quaestor_actors.core.balancing.live_view import (
+    LiveLocation,
+    LiveView,
+    list_usable_entries,
+    select_majority_tls_mode,
+)
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.traffic import TrafficTracker
 from quaestor_actors.core.balancing.weights import MemberWeights
-from quaestor_actors.core.location import UNIX_SCHEME, Location, Registration
+from quaestor_actors.core.location import UNIX_SOCKET_PREFIX, Location, Registration
 from quaestor_actors.core.spec import BalancerSpec, XdsSpec
 from quaestor_actors.core.xds.clients import XdsClient, XdsRejected
 from quaestor_actors.core.xds.localities import ServiceTls, XdsEndpoint, XdsService
@@ -33,7 +38,7 @@ from quaestor_actors.core.xds.names import build_resource_name
 from quaestor_actors.core.xds.same_host import (
     Spillover,
     find_failing_members,
-    find_preferring_hosts,
+    find_hosts_preferring_local,
     identify_host,
     update_spillovers,
 )
@@ -45,7 +50,7 @@ WEIGHT_UPDATE_INTERVAL_S = 2.0
 The balancer remembers demand for 3 s.
 """
 
-SPILL_CHECK_INTERVAL_S = 0.2
+SPILLOVER_CHECK_INTERVAL_S = 0.2
 """The seconds between checks whether members of `same_host_first` services have spare capacity."""
 
 _GRPC_SERVER_OPTIONS = (
@@ -59,7 +64,7 @@ _GRPC_SERVER_OPTIONS = (
 _ServiceKey = tuple[str, str]
 
 
-class XdsServer:
+class XdsControlPlane:
     """The gRPC server that tells xDS clients where the members of each service are.
 
     Call all methods on the loop, except `list_clients` and `get_weight`.
@@ -75,7 +80,7 @@ class XdsServer:
         record_demand: Callable[[], None],
         on_rejection: Callable[[XdsRejected], None],
         traffic: TrafficTracker,
-        on_calls: OnCalls,
+        on_calls: CallReportCallback,
     ) -> None:
         """Store the settings and the callbacks, without listening until `start` is called.
 
@@ -96,17 +101,17 @@ class XdsServer:
         self._get_view = view
         self._record_demand = record_demand
         self._services = ServiceResourceCache(spec.find_service)
-        self._reports = CallReportService(self._services.services_by_name, on_calls)
-        self._spills_by_service: dict[str, dict[str, Spillover]] = {
+        self._call_report_service = CallReportService(self._services.services_by_name, on_calls)
+        self._spillovers_by_service: dict[str, dict[str, Spillover]] = {
             each.name: {} for each in spec.services if each.same_host_first
         }
         """The state of each host's spillover of calls to other hosts, by service name and then by host.
 
         Only services with `same_host_first` have one.
         """
-        self._streams = XdsStreams(self._build_catalog, on_rejection=on_rejection)
+        self._streams = XdsDiscoveryService(self._build_catalog, on_rejection=on_rejection)
         self._weights = MemberWeights()
-        self._addresses = AddressResolver()
+        self._address_resolver = AddressResolver()
         self._ip_by_registration: dict[Registration, str | None] = {}
         """The IP address of each usable member.
 
@@ -115,7 +120,7 @@ class XdsServer:
         self._changed_services: set[_ServiceKey] = set()
         self._server: grpc.aio.Server | None = None
         self._weight_update_timer: asyncio.TimerHandle | None = None
-        self._spill_check_timer: asyncio.TimerHandle | None = None
+        self._spillover_check_timer: asyncio.TimerHandle | None = None
 
     async def start(self) -> None:
         """Start the xDS server on the balancer's host name.
@@ -129,7 +134,7 @@ class XdsServer:
         is_shared = self._spec.frontends > 1
         self._server = grpc.aio.server(options=(("grpc.so_reuseport", int(is_shared)), *_GRPC_SERVER_OPTIONS))
         self._streams.add_to_server(self._server)
-        self._reports.add_to_server(self._server)
+        self._call_report_service.add_to_server(self._server)
         listen(
             self._server,
             host_name=self._spec.host_name,
@@ -139,15 +144,15 @@ class XdsServer:
         )
         await self._server.start()
         self._update_weights()
-        if self._spills_by_service:
-            self._check_spills()
+        if self._spillovers_by_service:
+            self._check_spillovers()
 
     async def close(self) -> None:
         """Stop the xDS server.
 
         Clients continue with the resources that they have, and connect again.
         """
-        for timer in (self._weight_update_timer, self._spill_check_timer):
+        for timer in (self._weight_update_timer, self._spillover_check_timer):
             if timer is not None:
                 timer.cancel()
         if self._server is not None:
@@ -178,7 +183,7 @@ class XdsServer:
 
         A balancer that has just started knows none, and clients would drop their members if it said so.
         """
-        self._services.is_complete = True
+        self._services.has_all_services = True
         self._changed_services.update(self._get_view().services)
         # At once: in between, a client would be told that there are no members.
         self._publish_changed_services()
@@ -189,7 +194,7 @@ class XdsServer:
 
         It runs after the current event.
         """
-        if self._services.is_complete:
+        if self._services.has_all_services:
             if not self._changed_services:
                 asyncio.get_running_loop().call_soon(self._publish_changed_services)
             self._changed_services.update(services)
@@ -204,19 +209,19 @@ class XdsServer:
         It may come back at another address, and with another speed.
         """
         if self._ip_by_registration.pop(registration, None) is not None:
-            self._addresses.forget(registration.location.host_name, registration.location.port)
-        self._weights.forget(registration.location)
+            self._address_resolver.forget(registration.location.host_name, registration.location.port)
+        self._weights.forget_member(registration.location)
 
     def _build_catalog(self, node: base_pb2.Node, address: str) -> ClientCatalog:
-        host = identify_host(address, list_own_addresses() if self._spills_by_service else ())
+        host = identify_host(address, list_own_addresses() if self._spillovers_by_service else ())
         return ClientCatalog(self._services, detect_dialect(node.user_agent_name, format_client_version(node)), host)
 
     def _publish_changed_services(self) -> None:
         """Rebuild the services that have changed, and send them to their clients."""
         changed, self._changed_services = self._changed_services, set()
-        self._publish([self._build_service(*key) for key in changed])
+        self._publish_services([self._build_service(*key) for key in changed])
 
-    def _publish(self, services: Iterable[XdsService]) -> None:
+    def _publish_services(self, services: Iterable[XdsService]) -> None:
         known = self._services.services_by_name
         updates = {service.spec.name: service for service in services if service != known.get(service.spec.name)}
         if updates:
@@ -229,14 +234,14 @@ class XdsServer:
         before = self._services.services_by_name.get(name) or XdsService(
             spec=self._spec.find_service(name), is_awaiting_addresses=True
         )
-        entries = select_majority_transport(
+        entries = select_majority_tls_mode(
             list_usable_entries(self._get_view(), scope=scope, service_name=service_name)
         )
         if not entries:
             # The rest stays, because Envoy would rebuild its cluster.
             return replace(before, members=(), hosts_preferring_local=frozenset(), is_awaiting_addresses=False)
         shares = self._traffic.find_shares((scope, service_name))
-        own_addresses = list_own_addresses() if name in self._spills_by_service else ()
+        own_addresses = list_own_addresses() if name in self._spillovers_by_service else ()
         members = tuple(
             XdsEndpoint(
                 location=(location := entry.registration.location),
@@ -264,23 +269,27 @@ class XdsServer:
             needs_call_reports=len(counting) < len(entries),
             is_awaiting_addresses=not members or awaits_more,
         )
-        return self._with_preferring_hosts(service) if name in self._spills_by_service else service
+        return self._with_hosts_preferring_local(service) if name in self._spillovers_by_service else service
 
-    def _with_preferring_hosts(self, service: XdsService) -> XdsService:
+    def _with_hosts_preferring_local(self, service: XdsService) -> XdsService:
         name, members, now = service.spec.name, service.members, self._loop.time()
-        calls = {member.location: self._traffic.describe_errors(member.location).recent_calls for member in members}
+        calls = {member.location: self._traffic.get_error_stats(member.location).recent_calls for member in members}
         overloaded = find_failing_members(members, calls).union(filter(self._traffic.is_full, calls))
-        spills = self._spills_by_service[name] = update_spillovers(
-            self._spills_by_service[name], members, overloaded, now=now
+        spills = self._spillovers_by_service[name] = update_spillovers(
+            self._spillovers_by_service[name], members, overloaded, now=now
         )
-        return replace(service, hosts_preferring_local=find_preferring_hosts(spills, members, now=now))
+        return replace(service, hosts_preferring_local=find_hosts_preferring_local(spills, members, now=now))
 
-    def _check_spills(self) -> None:
-        self._spill_check_timer = self._loop.call_later(SPILL_CHECK_INTERVAL_S, self._check_spills)
+    def _check_spillovers(self) -> None:
+        self._spillover_check_timer = self._loop.call_later(SPILLOVER_CHECK_INTERVAL_S, self._check_spillovers)
         if len(self._streams):
             known = self._services.services_by_name
-            self._publish(
-                [self._with_preferring_hosts(known[name]) for name in self._spills_by_service if name in known]
+            self._publish_services(
+                [
+                    self._with_hosts_preferring_local(known[name])
+                    for name in self._spillovers_by_service
+                    if name in known
+                ]
             )
 
     def _get_or_resolve_address(self, registration: Registration) -> str | None:
@@ -288,7 +297,7 @@ class XdsServer:
 
         The result is None or empty while the address is not known.
         """
-        if registration.location.host_name.startswith(UNIX_SCHEME):
+        if registration.location.host_name.startswith(UNIX_SOCKET_PREFIX):
             return None
         if registration not in self._ip_by_registration:
             self._ip_by_registration[registration] = None
@@ -299,7 +308,7 @@ class XdsServer:
         location = registration.location
         while registration in self._ip_by_registration:
             try:
-                address = await self._addresses.resolve(location.host_name, location.port)
+                address = await self._address_resolver.resolve(location.host_name, location.port)
             except OSError:
                 # `AddressResolver` logs the reason.
                 address = ""
@@ -321,7 +330,7 @@ class XdsServer:
         self._record_demand()
         now = self._loop.time()
         for locations in self._get_view().services.values():
-            self._weights.adjust_to_speeds(locations, now=now)
+            self._weights.adjust_weights_to_speeds(locations, now=now)
         self.refresh_services(
             {
                 (location.scope, location.service_name)
@@ -333,12 +342,12 @@ class XdsServer:
         )
 
 
-def _reports_orca(entry: LiveEntry) -> bool:
-    candidate = entry.candidate or entry.busy_candidate
+def _reports_orca(entry: LiveLocation) -> bool:
+    candidate = entry.ranking_candidate or entry.busy_ranking_candidate
     return candidate is not None and candidate.report.reports_orca
 
 
-def _build_service_tls(entries: Sequence[LiveEntry], before: ServiceTls | None) -> ServiceTls | None:
+def _build_service_tls(entries: Sequence[LiveLocation], before: ServiceTls | None) -> ServiceTls | None:
     """Return the TLS settings with which clients reach a service's members, or None for plain text.
 
     With another `ServiceTls`, clients open all connections anew. So the names of earlier hosts stay.
@@ -349,5 +358,5 @@ def _build_service_tls(entries: Sequence[LiveEntry], before: ServiceTls | None) 
     host_names = {registration.location.host_name for registration in registrations}
     return ServiceTls(
         host_names=tuple(sorted(host_names.union(before.host_names if before else ()))),
-        asks_for_certificate=any(registration.tls.client_certificate for registration in registrations),
+        asks_for_client_certificate=any(registration.tls.client_certificate for registration in registrations),
     )

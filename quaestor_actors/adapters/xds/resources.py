@@ -29,7 +29,7 @@ from google.protobuf.message import Message
 from quaestor_actors.adapters.connections.addresses import is_ip_literal
 from quaestor_actors.core.spec import ServiceSpec
 from quaestor_actors.core.xds.localities import Locality, ServiceTls, XdsBalancingPolicy
-from quaestor_actors.core.xds.names import CA_SECRET_NAME, CERTIFICATE_PROVIDER
+from quaestor_actors.core.xds.names import CA_SECRET_NAME, CERTIFICATE_PROVIDER_NAME
 
 _CONNECT_TIMEOUT_S = 1
 """The timeout of a new connection to a member. After it, Envoy tries another member."""
@@ -49,7 +49,7 @@ _RETRY_CONDITIONS = "unavailable,connect-failure,refused-stream,reset"
 gRPC knows only the first one, and Envoy's `unavailable` does not cover failures of connections.
 """
 
-_UNLIMITED = 2**31 - 1
+_CIRCUIT_BREAKER_MAX_LIMIT = 2**31 - 1
 """The value that lifts a circuit breaker's limit.
 
 Clients allow 1,024 requests at the same time unless they are told otherwise, and Envoy only 3 retries. Java before 2025
@@ -59,13 +59,13 @@ reads a larger number as a negative one, and drops all calls: https://github.com
 _LEAST_REQUEST_CHOICES = 10
 """The number of members that the least-request policy compares. Go and Java allow no more."""
 
-_RING_SIZE = 4_096
+_HASH_RING_SIZE = 4_096
 """The number of points on the consistent-hash ring, for all members together.
 
 More points share the keys more evenly, but gRPC allows no more.
 """
 
-_DNS = common_pb2.SubjectAltNameMatcher.DNS
+_DNS_SAN_TYPE = common_pb2.SubjectAltNameMatcher.DNS
 
 _ADS_CONFIG_SOURCE = config_source_pb2.ConfigSource(
     ads=config_source_pb2.AggregatedConfigSource(), resource_api_version=config_source_pb2.V3
@@ -145,7 +145,7 @@ def build_cluster(
         unlimited.max_pending_requests,
         unlimited.max_retries,
     ):
-        limit.value = _UNLIMITED
+        limit.value = _CIRCUIT_BREAKER_MAX_LIMIT
     if tls is not None:
         found.transport_socket.name = "envoy.transport_sockets.tls"
         found.transport_socket.typed_config.CopyFrom(
@@ -158,12 +158,12 @@ def _build_grpc_tls_context(tls: ServiceTls) -> tls_pb2.UpstreamTlsContext:
     """Return the TLS context for gRPC clients, which names the certificate provider in their bootstrap."""
     context = tls_pb2.UpstreamTlsContext()
     trusted = context.common_tls_context.validation_context
-    trusted.ca_certificate_provider_instance.instance_name = CERTIFICATE_PROVIDER
+    trusted.ca_certificate_provider_instance.instance_name = CERTIFICATE_PROVIDER_NAME
     # gRPC does not know the newer `match_typed_subject_alt_names`.
     for host_name in tls.host_names:
         trusted.match_subject_alt_names.add(exact=host_name)
-    if tls.asks_for_certificate:
-        context.common_tls_context.tls_certificate_provider_instance.instance_name = CERTIFICATE_PROVIDER
+    if tls.asks_for_client_certificate:
+        context.common_tls_context.tls_certificate_provider_instance.instance_name = CERTIFICATE_PROVIDER_NAME
     return context
 
 
@@ -173,11 +173,11 @@ def _build_envoy_tls_context(tls: ServiceTls) -> tls_pb2.UpstreamTlsContext:
     trusted = context.common_tls_context.combined_validation_context
     trusted.validation_context_sds_secret_config.name = CA_SECRET_NAME
     for host_name in tls.host_names:
-        kind = common_pb2.SubjectAltNameMatcher.IP_ADDRESS if is_ip_literal(host_name) else _DNS
+        kind = common_pb2.SubjectAltNameMatcher.IP_ADDRESS if is_ip_literal(host_name) else _DNS_SAN_TYPE
         matcher = trusted.default_validation_context.match_typed_subject_alt_names.add(san_type=kind)
         matcher.matcher.exact = host_name
-    if tls.asks_for_certificate:
-        context.common_tls_context.tls_certificate_sds_secret_configs.add(name=CERTIFICATE_PROVIDER)
+    if tls.asks_for_client_certificate:
+        context.common_tls_context.tls_certificate_sds_secret_configs.add(name=CERTIFICATE_PROVIDER_NAME)
     return context
 
 
@@ -225,7 +225,7 @@ def _set_balancing_policy(found: cluster_pb2.Cluster, policy: XdsBalancingPolicy
             _add_policies(found.load_balancing_policy, by_weight)
         case XdsBalancingPolicy.RING_HASH:
             found.lb_policy = cluster_pb2.Cluster.RING_HASH
-            found.ring_hash_lb_config.minimum_ring_size.value = _RING_SIZE
+            found.ring_hash_lb_config.minimum_ring_size.value = _HASH_RING_SIZE
 
 
 def _add_policies(policies: cluster_pb2.LoadBalancingPolicy, *added: Message) -> None:

@@ -42,10 +42,10 @@ _KINDS_BY_TYPE_URL = {url: kind for kind, url in TYPE_URLS.items()}
 
 _CatalogFactory = Callable[[base_pb2.Node, str], ClientCatalog]
 
-_Context = grpc.aio.ServicerContext[Any, Any]
+_ServicerContext = grpc.aio.ServicerContext[Any, Any]
 
 
-class XdsStreams:
+class XdsDiscoveryService:
     """The xDS discovery service (ADS), which holds one open stream for each client.
 
     Call the methods on the loop, except `list_clients`.
@@ -79,7 +79,7 @@ class XdsStreams:
     def push_services(self, names: Collection[str]) -> None:
         """Send the changed services to the clients that subscribe to them."""
         for stream in self._open_streams:
-            if stream.follows_any(names):
+            if stream.is_subscribed_to_any(names):
                 stream.wake()
 
     def push_all(self) -> None:
@@ -95,7 +95,7 @@ class XdsStreams:
         now = time.monotonic()
         return tuple(stream.describe_client(now) for stream in list(self._open_streams))
 
-    async def _serve_stream(self, is_delta: bool, _requests: object, context: _Context) -> None:  # noqa: FBT001 - by `partial`
+    async def _serve_stream(self, is_delta: bool, _requests: object, context: _ServicerContext) -> None:  # noqa: FBT001 - by `partial`
         stream = _OpenStream(
             context, is_delta=is_delta, build_catalog=self._build_catalog, on_rejection=self._on_rejection
         )
@@ -111,14 +111,14 @@ class _OpenStream:
 
     def __init__(
         self,
-        context: _Context,
+        context: _ServicerContext,
         *,
         is_delta: bool,
         build_catalog: _CatalogFactory,
         on_rejection: Callable[[XdsRejected], None],
     ) -> None:
         self._context = context
-        self._parse_request = _parse_delta_request if is_delta else _parse_full_request
+        self._parse_request = _parse_delta_request if is_delta else _parse_state_of_world_request
         self._build_catalog = build_catalog
         self._on_rejection = on_rejection
         self._opened_at = time.monotonic()
@@ -133,9 +133,9 @@ class _OpenStream:
         self._update_event = asyncio.Event()
         self._has_ended = False
 
-    def follows_any(self, names: Collection[str]) -> bool:
+    def is_subscribed_to_any(self, names: Collection[str]) -> bool:
         """Return whether the client subscribes to any of these services."""
-        return any(each.follows_all or not each.names.isdisjoint(names) for each in self._state.subscriptions.values())
+        return any(each.is_wildcard or not each.names.isdisjoint(names) for each in self._state.subscriptions.values())
 
     def wake(self) -> None:
         """Make the stream check whether it has a response to send."""
@@ -190,7 +190,7 @@ class _OpenStream:
         state, node = self._state, self._node
         subscriptions = state.subscriptions.values()
         followed = {
-            WILDCARD if each.follows_all else name for each in subscriptions for name in each.names or {WILDCARD}
+            WILDCARD if each.is_wildcard else name for each in subscriptions for name in each.names or {WILDCARD}
         }
         catalog = self._catalog
         unserved = () if catalog is None else (name for name in followed - {WILDCARD} if not catalog.has_members(name))
@@ -203,7 +203,7 @@ class _OpenStream:
             connected_s=now - self._opened_at,
             services=tuple(sorted(followed)),
             unserved=tuple(sorted(unserved)),
-            is_current=all(each.is_answered for each in subscriptions) and not state.rejections,
+            is_current=all(each.is_last_response_answered for each in subscriptions) and not state.rejections,
             rejections=state.rejections,
         )
 
@@ -224,13 +224,13 @@ def _extract_rejection_reason(message: discovery_pb2.DiscoveryRequest | discover
     return message.error_detail.message.rpartition("\n: ")[2][:MAX_CLIENT_TEXT_CHARS] or "no reason given"
 
 
-def _parse_full_request(raw: bytes) -> tuple[base_pb2.Node, StateOfWorldRequest | None]:
+def _parse_state_of_world_request(raw: bytes) -> tuple[base_pb2.Node, StateOfWorldRequest | None]:
     """Parse a state-of-the-world xDS request into the client's node and the request.
 
     The request is None if it is about a kind of resource that this server does not have.
     """
     message = _decode_message(discovery_pb2.DiscoveryRequest, raw)
-    kind = _parse_kind(message.type_url)
+    kind = _parse_resource_kind(message.type_url)
     if kind is None:
         return message.node, None
     return message.node, StateOfWorldRequest(
@@ -247,7 +247,7 @@ def _parse_delta_request(raw: bytes) -> tuple[base_pb2.Node, DeltaRequest | None
     The request is None if it is about a kind of resource that this server does not have.
     """
     message = _decode_message(discovery_pb2.DeltaDiscoveryRequest, raw)
-    kind = _parse_kind(message.type_url)
+    kind = _parse_resource_kind(message.type_url)
     if kind is None:
         return message.node, None
     return message.node, DeltaRequest(
@@ -267,7 +267,7 @@ def _decode_message(kind: type[Any], raw: bytes) -> Any:
         raise _RequestRefusedError(grpc.StatusCode.INVALID_ARGUMENT, "the request is not a message of xDS") from error
 
 
-def _parse_kind(type_url: str) -> ResourceKind | None:
+def _parse_resource_kind(type_url: str) -> ResourceKind | None:
     if not type_url:
         raise _RequestRefusedError(
             grpc.StatusCode.INVALID_ARGUMENT, "type_url is missing: it names the kind of resource"

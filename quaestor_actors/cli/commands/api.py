@@ -8,7 +8,7 @@ import socket
 import click
 
 from quaestor_actors.cli.options import cluster_option
-from quaestor_actors.core.access.api_access import derive_cookie_token
+from quaestor_actors.core.access.api_access import derive_api_token_from_cookie
 from quaestor_actors.errors import ConflictError
 from quaestor_actors.operations.queries.hosts import fetch_local_status, find_running_cluster
 from quaestor_actors.transport.running_clusters import load_cluster_cookie, require_system_record
@@ -33,7 +33,7 @@ def api(name: str | None, *, is_token: bool, is_page: bool) -> None:
     if url is None:
         raise ConflictError(f"the cluster {directory.name!r} has no API: add `api: {{port: 5180}}` to clusterConfig")
     if is_token or is_page:
-        token = derive_cookie_token(load_cluster_cookie(directory, require_system_record(directory)))
+        token = derive_api_token_from_cookie(load_cluster_cookie(directory, require_system_record(directory)))
         click.echo(build_page_link(url, token) if is_page else token)
     else:
         click.echo(url)

@@ -11,10 +11,10 @@ import click
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
 from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.adapters.records import kept_secrets, runtime_directory
-from quaestor_actors.adapters.records.launchers import STANDALONE_BALANCER_NAME
+from quaestor_actors.adapters.records.launchers import STANDALONE_BALANCER_PATTERN
 from quaestor_actors.cli.commands.control import add_wait_options
 from quaestor_actors.cli.commands.host_by_host import ChangeOptions, run_rollout
-from quaestor_actors.cli.options import carry_option, cluster_option, hosts_option
+from quaestor_actors.cli.options import cluster_option, copy_config_to_hosts_option, hosts_option
 from quaestor_actors.core.changes.verdict import Canary, parse_canary
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
@@ -22,9 +22,9 @@ from quaestor_actors.operations.actions.host_rollout import ConfigurationRefused
 from quaestor_actors.operations.queries.configuration import (
     ConfigurationReader,
     ConfigurationReading,
-    read_cluster,
-    read_like_launcher,
-    read_load_balancer,
+    read_cluster_config,
+    read_load_balancer_config,
+    read_with_launcher_environment,
 )
 from quaestor_actors.operations.queries.hosts import fetch_local_status, find_running_cluster
 from quaestor_actors.transport.running_clusters import format_launch_command
@@ -65,7 +65,7 @@ def _parse_digest_option(_context: click.Context, _parameter: click.Parameter, v
     help="Change only this many members of each agent, until `quaestor promote` or `quaestor abort`.",
 )
 @hosts_option
-@carry_option
+@copy_config_to_hosts_option
 @add_wait_options
 @cluster_option
 def apply(
@@ -125,7 +125,9 @@ def change_local_configuration(
     for remark in reading.remarks:
         click.echo(remark, err=True)
     has_history = fetch_local_status(directory).tree.change is not None
-    rollout = HostRollout(directory=directory, request=request, read_spec=None if has_history else lambda: read().spec)
+    rollout = HostRollout(
+        directory=directory, request=request, read_spec_for_legacy_launcher=None if has_history else lambda: read().spec
+    )
     try:
         run_rollout(rollout, options, file=str(reading.watched_files[0]))
     except ConfigurationRefusedError as error:
@@ -157,11 +159,13 @@ def read_running_configuration(directory: Path, *, previous: Configuration | Non
     file = Path(record.configuration)
     previous = None if previous is None else kept_secrets.restore_secrets(previous, directory)
     # Both programs may run from a `quaestor.config.yml`.
-    if STANDALONE_BALANCER_NAME.fullmatch(directory.name) and not file.name.lower().startswith("quaestor.cluster."):
-        read: Callable[[Path | None], ConfigurationReading] = partial(read_load_balancer, previous=previous)
+    if STANDALONE_BALANCER_PATTERN.fullmatch(directory.name) and not file.name.lower().startswith("quaestor.cluster."):
+        read: Callable[[Path | None], ConfigurationReading] = partial(read_load_balancer_config, previous=previous)
     else:
-        read = partial(read_cluster, host=record.configured_as or None, previous=previous)
-    return ConfigurationReader(partial(read_like_launcher, read), file.parent).wait_for_result(allow_missing=True)
+        read = partial(read_cluster_config, host=record.configured_host_name or None, previous=previous)
+    return ConfigurationReader(partial(read_with_launcher_environment, read), file.parent).wait_for_result(
+        allow_missing=True
+    )
 
 
 def build_rollout(directory: Path, hosts: str | None, *, carry: bool) -> HostRollout:
@@ -171,11 +175,11 @@ def build_rollout(directory: Path, hosts: str | None, *, carry: bool) -> HostRol
     """
     if hosts is None:
         raise click.UsageError("--carry needs --hosts: say --hosts all, or name some")
-    files = _list_carried_files(read_running_configuration(directory).configuration) if carry else ()
+    files = _list_files_to_copy_to_hosts(read_running_configuration(directory).configuration) if carry else ()
     return begin_host_rollout(directory, hosts, ConfigurationRequest(request_id="", by=find_user_name(), files=files))
 
 
-def _list_carried_files(configuration: Configuration) -> tuple[tuple[str, bytes], ...]:
+def _list_files_to_copy_to_hosts(configuration: Configuration) -> tuple[tuple[str, bytes], ...]:
     """Return the relative path and content of each configuration file to copy to other hosts.
 
     These are the files in the configuration's directory. Its `envFile`s stay on this host.

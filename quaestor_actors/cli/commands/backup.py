@@ -14,12 +14,12 @@ from quaestor_actors.cli.commands.apply import yes_option
 from quaestor_actors.cli.commands.host_by_host import ask_for_confirmation
 from quaestor_actors.cli.options import cluster_option
 from quaestor_actors.cli.shell_completion import complete_group_names
-from quaestor_actors.cli.terminal.following import DEFAULT_TIMEOUT_S
+from quaestor_actors.cli.terminal.following import DEFAULT_WAIT_TIMEOUT_S
 from quaestor_actors.core.backup.contents import Backup, select_group
 from quaestor_actors.core.backup.file_format import UnusableBackupError
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
 from quaestor_actors.operations.actions.backup_restore import (
-    INCOMPLETE_MESSAGE,
+    INCOMPLETE_RESTORE_MESSAGE,
     open_restore_target,
     plan_restore,
     restore_backup,
@@ -29,13 +29,13 @@ from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.backup import collect_backup
 from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.operations.remarks import emit_remark
-from quaestor_actors.operations.views.backup import RestorePlan, describe_backup, list_changes
+from quaestor_actors.operations.views.backup import RestorePlan, describe_backup, describe_restore_changes
 
 CLOCK_TOLERANCE_S = 60.0
 """The seconds by which the clocks of two machines may differ without a warning."""
 
 
-def _parse_file(_context: click.Context, _parameter: click.Parameter, text: str) -> Path:
+def _parse_backup_path(_context: click.Context, _parameter: click.Parameter, text: str) -> Path:
     if text == "-":
         raise click.BadParameter("a backup does not go through standard input or output: name a file")
     # `Path` would drop this last component.
@@ -44,7 +44,7 @@ def _parse_file(_context: click.Context, _parameter: click.Parameter, text: str)
     return Path(text)
 
 
-file_argument = click.argument("file", type=click.Path(readable=False), callback=_parse_file)
+file_argument = click.argument("file", type=click.Path(readable=False), callback=_parse_backup_path)
 group_option = click.option(
     "--group",
     metavar="NAME",
@@ -90,7 +90,7 @@ def restore(file: Path, name: str | None, group: str | None, *, yes: bool) -> No
     """
     _reject_cluster_with_group(name, group)
     found = _read_backup_file(file, group)
-    directory = _find_cluster(found, name)
+    directory = _find_cluster_to_restore(found, name)
     with treat_sigterm_as_ctrl_c(), open_restore_target(found, directory) as target:
         plan = plan_restore(found, target)
         _print_restore_plan(file, found, plan)
@@ -99,12 +99,14 @@ def restore(file: Path, name: str | None, group: str | None, *, yes: bool) -> No
         try:
             restore_backup(found, target, plan)
         except KeyboardInterrupt:
-            emit_remark(INCOMPLETE_MESSAGE)
+            emit_remark(INCOMPLETE_RESTORE_MESSAGE)
             raise
-    if directory is not None and (late := wait_for_restored_cluster(directory, plan, DEFAULT_TIMEOUT_S)):
-        emit_remark(f"the backup is written, but {', '.join(late)} has not followed within {DEFAULT_TIMEOUT_S:g} s")
+    if directory is not None and (late := wait_for_restored_cluster(directory, plan, DEFAULT_WAIT_TIMEOUT_S)):
+        emit_remark(
+            f"the backup is written, but {', '.join(late)} has not followed within {DEFAULT_WAIT_TIMEOUT_S:g} s"
+        )
         raise click.exceptions.Exit(ExitCode.TIMED_OUT)
-    if plan.silent_hosts and any(job.host for job in found.jobs):
+    if plan.unresponsive_hosts and any(job.host for job in found.job_histories):
         raise OperationError(
             "everything is restored but the job records of the hosts that were left out. When they are back, pause or "
             "resume their jobs by hand. A second restore would discard all changes to states and records since this "
@@ -129,7 +131,7 @@ def _read_backup_file(file: Path, group: str | None) -> Backup:
     return found if group is None else select_group(found, group)
 
 
-def _find_cluster(found: Backup, name: str | None) -> Path | None:
+def _find_cluster_to_restore(found: Backup, name: str | None) -> Path | None:
     if name is not None:
         return find_running_cluster(name)
     try:
@@ -141,11 +143,11 @@ def _find_cluster(found: Backup, name: str | None) -> Path | None:
 
 def _print_restore_plan(file: Path, found: Backup, plan: RestorePlan) -> None:
     click.echo(f"{file}: {describe_backup(found)}", err=True)
-    for line in list_changes(plan):
+    for line in describe_restore_changes(plan):
         click.echo(line)
     for agent in plan.unknown_jobs:
         emit_remark(f"left out: the cluster has no job {agent}")
-    for reason in plan.silent_hosts:
+    for reason in plan.unresponsive_hosts:
         emit_remark(f"left out: {reason}")
     if plan.etcd_name and found.taken_at > time.time() + CLOCK_TOLERANCE_S:
         emit_remark("this machine's clock is behind the backup's time: set it first, or tokens may fall")

@@ -13,8 +13,8 @@ import click
 
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.view import TreeView
-from quaestor_actors.chaos.plan import ALL_FAULTS, Fault, generate_steps
-from quaestor_actors.chaos.report import RunVerdict
+from quaestor_actors.chaos.plan import ALL_FAULTS, FaultKind, generate_chaos_steps
+from quaestor_actors.chaos.report import ChaosRunReport
 from quaestor_actors.cli.options import config_option
 from quaestor_actors.errors import OperationError
 from quaestor_actors.operations.exit_codes import ExitCode
@@ -23,14 +23,16 @@ from quaestor_actors.operations.queries.hosts import ask_root
 MAX_SEED = 2**31
 
 
-def _parse_fault_option(_context: click.Context, _parameter: click.Parameter, text: str | None) -> tuple[Fault, ...]:
+def _parse_fault_option(
+    _context: click.Context, _parameter: click.Parameter, text: str | None
+) -> tuple[FaultKind, ...]:
     if text is None:
         return ALL_FAULTS
     names = [name.strip() for name in text.split(",")]
-    known = [fault.value for fault in Fault]
+    known = [fault.value for fault in FaultKind]
     if unknown := [name for name in names if name not in known]:
         raise click.BadParameter(f"{', '.join(map(repr, unknown))}: choose from {', '.join(known)}")
-    return tuple(Fault(name) for name in dict.fromkeys(names))
+    return tuple(FaultKind(name) for name in dict.fromkeys(names))
 
 
 @click.command
@@ -43,7 +45,7 @@ def _parse_fault_option(_context: click.Context, _parameter: click.Parameter, te
     "--faults",
     callback=_parse_fault_option,
     metavar="A,B,...",
-    help=f"Kinds of faults: {', '.join(Fault)}. Default: all.",
+    help=f"Kinds of faults: {', '.join(FaultKind)}. Default: all.",
 )
 @click.option(
     "--from", "first", type=click.IntRange(min=1), default=1, metavar="STEP", help="First step of the plan to run."
@@ -59,7 +61,7 @@ def chaos(
     config_directory: Path | None,
     minutes: float,
     seed: int | None,
-    faults: tuple[Fault, ...],
+    faults: tuple[FaultKind, ...],
     first: int,
     count: int | None,
     report: Path | None,
@@ -85,18 +87,18 @@ def chaos(
         _print_progress(f"a copy of {cluster.config_copy.original_directory} runs in {cluster.directory}")
         outcome = run_chaos_plan(
             cluster,
-            islice(generate_steps(seed, faults, first=first), count),
+            islice(generate_chaos_steps(seed, faults, first=first), count),
             seconds=minutes * 60,
             print_line=_print_progress,
         )
-        evidence = str(cluster.keep_evidence()) if outcome.failed_checks else None
-    verdict = RunVerdict(
+        evidence = str(cluster.save_logs_and_state()) if outcome.failed_checks else None
+    verdict = ChaosRunReport(
         seed=seed,
         command=command,
         seconds=outcome.seconds,
         steps=outcome.steps,
         broken=outcome.failed_checks,
-        trends=outcome.trends,
+        trends=outcome.usage_trends,
         asked=outcome.request_count,
         answered=outcome.answer_count,
         interrupted=outcome.was_interrupted,
@@ -132,7 +134,7 @@ def _check_writable(report: Path | None) -> None:
 
 
 def _format_repeat_command(
-    directory: Path | None, minutes: float, seed: int, faults: Sequence[Fault], first: int, count: int | None
+    directory: Path | None, minutes: float, seed: int, faults: Sequence[FaultKind], first: int, count: int | None
 ) -> str:
     words = ["quaestor", "chaos", "--minutes", f"{minutes:g}", "--seed", str(seed)]
     if directory is not None:

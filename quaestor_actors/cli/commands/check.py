@@ -11,8 +11,8 @@ from quaestor_actors.adapters.machine.kernel import require_system_calls
 from quaestor_actors.cli.options import config_option, host_option
 from quaestor_actors.operations.queries.configuration import (
     ConfigurationReader,
-    read_cluster_or_balancer,
-    read_like_launcher,
+    read_cluster_or_balancer_config,
+    read_with_launcher_environment,
 )
 
 
@@ -29,7 +29,7 @@ def check(config_directory: Path | None, host: str | None) -> None:
     """
     require_system_calls()
     reading = ConfigurationReader(
-        partial(read_like_launcher, partial(read_cluster_or_balancer, host=host)), config_directory
+        partial(read_with_launcher_environment, partial(read_cluster_or_balancer_config, host=host)), config_directory
     ).wait_for_result()
     for line in reading.remarks:
         click.echo(line)

@@ -11,7 +11,7 @@ import click
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.cli.options import SecondsParamType, cluster_option
 from quaestor_actors.cli.shell_completion import complete_selectors
-from quaestor_actors.cli.terminal.following import DEFAULT_TIMEOUT_S, wait_for_change
+from quaestor_actors.cli.terminal.following import DEFAULT_WAIT_TIMEOUT_S, wait_for_change
 from quaestor_actors.errors import ConflictError, NotRunningError
 from quaestor_actors.operations.actions.members import run_member_command
 from quaestor_actors.operations.exit_codes import ExitCode
@@ -38,7 +38,7 @@ def add_wait_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return no_wait(timeout(command))
 
 
-def _run_and_wait(
+def _run_member_command_and_wait(
     command: MemberCommand, selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout_s: float | None
 ) -> None:
     """Send a command to the selected members, and wait until they have carried it out.
@@ -69,7 +69,7 @@ def _run_and_wait(
 
 
 def _resolve_timeout(timeout_s: float | None) -> float:
-    return DEFAULT_TIMEOUT_S if timeout_s is None else timeout_s
+    return DEFAULT_WAIT_TIMEOUT_S if timeout_s is None else timeout_s
 
 
 @click.command()
@@ -87,7 +87,9 @@ def start(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeou
     Example: quaestor start Worker/2
     """
     try:
-        _run_and_wait(MemberCommand.START, selectors, name, no_wait=no_wait, timeout_s=_resolve_timeout(timeout_s))
+        _run_member_command_and_wait(
+            MemberCommand.START, selectors, name, no_wait=no_wait, timeout_s=_resolve_timeout(timeout_s)
+        )
     except (ConflictError, NotRunningError) as error:
         if not all(map(os.path.isfile, selectors)):
             raise
@@ -109,7 +111,9 @@ def stop(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout
 
     Example: quaestor stop Worker/2
     """
-    _run_and_wait(MemberCommand.STOP, selectors, name, no_wait=no_wait, timeout_s=_resolve_timeout(timeout_s))
+    _run_member_command_and_wait(
+        MemberCommand.STOP, selectors, name, no_wait=no_wait, timeout_s=_resolve_timeout(timeout_s)
+    )
 
 
 @click.command()
@@ -137,7 +141,7 @@ def restart(
     """
     command = MemberCommand.RESTART_ROLLING if rolling else MemberCommand.RESTART
     limit_s = timeout_s if rolling else _resolve_timeout(timeout_s)
-    _run_and_wait(command, selectors, name, no_wait=no_wait, timeout_s=limit_s)
+    _run_member_command_and_wait(command, selectors, name, no_wait=no_wait, timeout_s=limit_s)
 
 
 @click.command()
@@ -154,7 +158,9 @@ def drain(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeou
 
     Example: quaestor drain Worker/2
     """
-    _run_and_wait(MemberCommand.DRAIN, selectors, name, no_wait=no_wait, timeout_s=_resolve_timeout(timeout_s))
+    _run_member_command_and_wait(
+        MemberCommand.DRAIN, selectors, name, no_wait=no_wait, timeout_s=_resolve_timeout(timeout_s)
+    )
 
 
 @click.command(name="run-now")
@@ -171,4 +177,4 @@ def run_now(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, time
 
     Example: quaestor run-now Backup
     """
-    _run_and_wait(MemberCommand.RUN_NOW, selectors, name, no_wait=no_wait, timeout_s=timeout_s)
+    _run_member_command_and_wait(MemberCommand.RUN_NOW, selectors, name, no_wait=no_wait, timeout_s=timeout_s)

@@ -18,7 +18,7 @@ import click
 
 from quaestor_actors.adapters.machine import remote_disks
 from quaestor_actors.adapters.output import rotation
-from quaestor_actors.adapters.output.output_file import move_output, open_in_memory
+from quaestor_actors.adapters.output.output_file import move_unlinked_output, open_memory_log_buffer
 from quaestor_actors.adapters.output.own_output import wrap_nonblocking
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.runtime_directory import LauncherLock
@@ -34,7 +34,7 @@ from quaestor_actors.util.bounded import UnresponsiveError
 LOG_NAME = "launcher.log"
 MAX_LOG_BYTES = 10_000_000
 """The size above which the launcher's log is rotated, both at start and while the cluster runs."""
-START_MARGIN_S = 30.0
+STARTUP_WAIT_MARGIN_S = 30.0
 """The extra seconds that `--detach` waits for the launcher's status report beyond the start-up deadline."""
 PROGRESS_DELAY_S = 3.0
 """The seconds after which the command shows what it waits for."""
@@ -53,22 +53,22 @@ def run_in_background(spec: ClusterSpec, launch: Callable[[ReadyCallback], int])
         ConflictError: the cluster runs already.
         OperationError: its directories or its log cannot be used, or it did not start in time.
     """
-    base = runtime_directory.make_private_directory(runtime_directory.find_base_directory(os.environ))
+    base = runtime_directory.make_private_directory(runtime_directory.find_runtime_base_directory(os.environ))
     LauncherLock(runtime_directory.make_private_directory(base / spec.name), spec.name).release()
     path = get_launcher_log_path(spec.name)
     try:
         remote_disks.require_responsive_disk(path.parent)
     except UnresponsiveError as error:
         click.echo(f"quaestor: {error}; the output of the cluster waits in memory", err=True)
-        log, begins_at = open_in_memory(path), None
+        log, begins_at = open_memory_log_buffer(path), None
     else:
         runtime_directory.make_private_directory(path.parent)
         log = _open_log(path)
         begins_at = os.lseek(log, 0, os.SEEK_END)
         if mounts.is_remote(path.parent):
-            # See `open_own_output`.
+            # See `open_quaestor_process_log`.
             os.close(log)
-            log = open_in_memory(path)
+            log = open_memory_log_buffer(path)
     status_pipe, report_pipe = os.pipe2(os.O_CLOEXEC)
     sys.stdout.flush()
     sys.stderr.flush()
@@ -82,7 +82,7 @@ def run_in_background(spec: ClusterSpec, launch: Callable[[ReadyCallback], int])
     nothing = os.open(os.devnull, os.O_RDONLY)
     os.dup2(nothing, 0)
     _redirect_output(log)
-    if _is_in_memory(2):
+    if _is_memfd(2):
         # The last error comes after the launcher's last line.
         atexit.register(open_log_stream(path).write, "")
     return launch(lambda status: _report_status(report_pipe, status))
@@ -98,15 +98,15 @@ def open_log_stream(path: Path) -> TextIO:
 
     It rotates a log that is too long, and creates a new one if the log was removed or renamed.
     """
-    return wrap_nonblocking(sys.stderr, keep_file=partial(_maintain_log, path))
+    return wrap_nonblocking(sys.stderr, keep_file=partial(_reopen_or_rotate_log, path))
 
 
-def _maintain_log(path: Path) -> None:
+def _reopen_or_rotate_log(path: Path) -> None:
     # A full disk or a missing directory must not end the launcher; the next line tries again.
     with contextlib.suppress(OSError, OperationError):
-        if _is_in_memory(2):
+        if _is_memfd(2):
             runtime_directory.make_private_directory(path.parent)
-            move_output(2, path)
+            move_unlinked_output(2, path)
         elif not _is_stderr_file(path):
             runtime_directory.make_private_directory(path.parent)
             _redirect_output(_open_log(path))
@@ -114,7 +114,7 @@ def _maintain_log(path: Path) -> None:
             _rotate_log(path)
 
 
-def _is_in_memory(descriptor: int) -> bool:
+def _is_memfd(descriptor: int) -> bool:
     return str(Path(f"/proc/self/fd/{descriptor}").readlink()).startswith("/memfd:")
 
 
@@ -136,7 +136,7 @@ def _redirect_output(log: int) -> None:
 def _rotate_log(path: Path) -> None:
     # Copied and emptied, not renamed: other processes of the cluster have the same file open, and may still write.
     previous = path.with_name(f"{LOG_NAME}.1")
-    copy = os.open(previous, rotation.WRITE_FLAGS | os.O_CREAT | os.O_TRUNC, 0o600)
+    copy = os.open(previous, rotation.LOG_OPEN_FLAGS | os.O_CREAT | os.O_TRUNC, 0o600)
     with os.fdopen(copy, "wb") as target, path.open("rb") as source:
         shutil.copyfileobj(source, target)
     os.truncate(path, 0)
@@ -146,7 +146,7 @@ def _open_log(path: Path) -> int:
     try:
         if path.exists() and path.stat().st_size > MAX_LOG_BYTES:
             path.replace(path.with_name(f"{LOG_NAME}.1"))
-        return os.open(path, rotation.WRITE_FLAGS | os.O_CREAT | os.O_APPEND, 0o600)
+        return os.open(path, rotation.LOG_OPEN_FLAGS | os.O_CREAT | os.O_APPEND, 0o600)
     except OSError as error:
         raise OperationError(f"cannot write the log {path}: {error.strerror}") from error
 
@@ -169,7 +169,7 @@ def _read_log(path: Path, begins_at: int | None, descriptor: int) -> str:
         with path.open("rb") as file:
             file.seek(begins_at)
             written = file.read()
-    if _is_in_memory(descriptor):
+    if _is_memfd(descriptor):
         written += os.pread(descriptor, MAX_LOG_BYTES, 0)
     return written.decode(errors="replace")
 
@@ -185,7 +185,7 @@ def _await_readable(descriptors: list[int], cluster: str, timeout_s: float) -> l
     # The launcher has been forked by now, so it does not get these modules.
     from quaestor_actors.cli.terminal.following import create_stderr_progress
     from quaestor_actors.operations.queries.hosts import fetch_local_status, index_hosts_by_name
-    from quaestor_actors.operations.waiting.goals import Blocker, WantedState, format_blocker_line
+    from quaestor_actors.operations.waiting.goals import WaitBlocker, WantedState, format_blocker_line
     from quaestor_actors.operations.waiting.waiting import find_wait_blockers
 
     progress = create_stderr_progress()
@@ -193,7 +193,7 @@ def _await_readable(descriptors: list[int], cluster: str, timeout_s: float) -> l
         while not ready and (left_s := deadline - time.monotonic()) > 0:
             store = ""
             try:
-                status = fetch_local_status(runtime_directory.find_base_directory(os.environ) / cluster)
+                status = fetch_local_status(runtime_directory.find_runtime_base_directory(os.environ) / cluster)
                 blockers = find_wait_blockers(
                     index_hosts_by_name(status).values(), (), WantedState.SERVING, now=time.time()
                 ).blockers
@@ -201,7 +201,7 @@ def _await_readable(descriptors: list[int], cluster: str, timeout_s: float) -> l
                     store = f"; {registry.store} cannot be used yet"
             except (NotRunningError, OperationError):
                 blockers = (
-                    Blocker(name="the cluster", state=ActorState.STARTING.value, reason="it does not answer yet"),
+                    WaitBlocker(name="the cluster", state=ActorState.STARTING.value, reason="it does not answer yet"),
                 )
             if blockers:
                 progress.show(format_blocker_line(blockers) + store, left_s=left_s, next_step=blockers[0].next_step)
@@ -213,7 +213,7 @@ def _await_readable(descriptors: list[int], cluster: str, timeout_s: float) -> l
 
 def _await_start(spec: ClusterSpec, pid: int, *, status_pipe: int, log: Path, read_log: Callable[[], str]) -> int:
     launcher_pidfd = system_calls.pidfd_open(pid)
-    timeout_s = readiness.compute_max_startup_s(spec) + START_MARGIN_S
+    timeout_s = readiness.compute_max_startup_s(spec) + STARTUP_WAIT_MARGIN_S
     try:
         ready = _await_readable([status_pipe, launcher_pidfd], spec.name, timeout_s)
     except KeyboardInterrupt:
@@ -221,7 +221,7 @@ def _await_start(spec: ClusterSpec, pid: int, *, status_pipe: int, log: Path, re
         return ExitCode.INTERRUPTED
     # The end of the launcher closes the pipe, too; then there is nothing to read.
     if status_pipe in ready and (status := os.read(status_pipe, 4096).decode(errors="replace")):
-        base = runtime_directory.find_base_directory(os.environ)
+        base = runtime_directory.find_runtime_base_directory(os.environ)
         click.echo(
             f"quaestor: {spec.name} runs in the background (pid {pid}): {status}; its log is {log}. "
             f"`{format_command('status', base, spec.name)}` shows it, "

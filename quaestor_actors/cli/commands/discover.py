@@ -16,13 +16,13 @@ from quaestor_actors.core.location import join_address
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.exit_codes import ExitCode
-from quaestor_actors.operations.queries.server_access import ConnectionOptions
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, OutputListing, TableTier
+from quaestor_actors.operations.queries.server_access import GrpcConnectionOptions
+from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, OutputListing, TableDetailLevel
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.listings import DiscoverDocument, FoundLocationDocument
+    from quaestor_actors.operations.views.documents.listings import DiscoverDocument, DiscoveredLocationDocument
 
-GRPC_SERVICE = "Quaestor.ServiceDiscovery.ServiceDiscoveryGrpc"
+DISCOVERY_GRPC_SERVICE = "Quaestor.ServiceDiscovery.ServiceDiscoveryGrpc"
 
 LocationKey = tuple[str, str, str, int]
 """The key of a service location: a tuple of scope, service name, host and port."""
@@ -63,13 +63,13 @@ _TLS_WORDS = {True: "yes", False: "no", None: "-"}
 _COLUMNS: tuple[Column[FoundLocation], ...] = (
     Column(title="SERVICE", text=lambda one: one.service),
     Column(title="ADDRESS", text=lambda one: one.address),
-    Column(title="TLS", text=lambda one: _TLS_WORDS[one.use_tls], tier=TableTier.CONDENSED),
+    Column(title="TLS", text=lambda one: _TLS_WORDS[one.use_tls], min_detail_level=TableDetailLevel.CONDENSED),
     Column(
         title="SCOPE",
         text=lambda one: one.scope or "-",
-        exact_text=lambda one: one.scope,
-        tier=TableTier.CONDENSED,
-        is_informative=lambda one: bool(one.scope),
+        tsv_text=lambda one: one.scope,
+        min_detail_level=TableDetailLevel.CONDENSED,
+        has_content_to_show=lambda one: bool(one.scope),
     ),
 )
 
@@ -94,7 +94,7 @@ def build_discover_listing(
         unranked: the number of servers that it cannot rank, if it has returned none.
     """
     rows = sorted(found, key=lambda one: (one.host, one.port)) if query.top is None else list(found)
-    locations: list[FoundLocationDocument] = [
+    locations: list[DiscoveredLocationDocument] = [
         {"service": one.service, "scope": one.scope, "host": one.host, "port": one.port, "use_tls": one.use_tls}
         for one in rows
     ]
@@ -164,7 +164,7 @@ def discover(
     scope: str,
     address: str | None,
     name: str | None,
-    access: ConnectionOptions,
+    access: GrpcConnectionOptions,
     output: OutputOptions,
 ) -> int:
     """Ask the balancer where SERVICE is, and show the locations that clients get now.
@@ -182,9 +182,11 @@ def discover(
 
     def build_listing() -> OutputListing[FoundLocation]:
         balancer, tls_by_location = (address, {}) if address is not None else _find_cluster_balancer(name)
-        found = ask_balancer(balancer, query, access, tls_by_location)
+        found = fetch_service_locations(balancer, query, access, tls_by_location)
         unranked = (
-            [] if found or top is None else ask_balancer(balancer, replace(query, top=None), access, tls_by_location)
+            []
+            if found or top is None
+            else fetch_service_locations(balancer, replace(query, top=None), access, tls_by_location)
         )
         return build_discover_listing(
             found,
@@ -219,8 +221,8 @@ def _find_cluster_balancer(name: str | None) -> tuple[str, Mapping[LocationKey, 
     }
 
 
-def ask_balancer(
-    address: str, query: DiscoveryQuery, access: ConnectionOptions, tls_by_location: Mapping[LocationKey, bool]
+def fetch_service_locations(
+    address: str, query: DiscoveryQuery, access: GrpcConnectionOptions, tls_by_location: Mapping[LocationKey, bool]
 ) -> list[FoundLocation]:
     """Ask a balancer for the locations of a service, and return them.
 
@@ -242,7 +244,7 @@ def ask_balancer(
             response = ask(request, timeout=access.timeout_s)
         except grpc.RpcError as error:
             raise OperationError(
-                explain_rpc_error(error, address=address, access=access, service=GRPC_SERVICE)
+                explain_rpc_error(error, address=address, access=access, service=DISCOVERY_GRPC_SERVICE)
             ) from error
     return [
         FoundLocation(

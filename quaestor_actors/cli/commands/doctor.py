@@ -21,8 +21,8 @@ from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.configuration import (
     ConfigurationReader,
     ConfigurationReading,
-    read_cluster_or_balancer,
-    read_like_launcher,
+    read_cluster_or_balancer_config,
+    read_with_launcher_environment,
 )
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TextSpan
 
@@ -37,7 +37,7 @@ _COLOURS = {Severity.ERROR: Colour.RED, Severity.WARNING: Colour.YELLOW}
 _COLUMNS: tuple[Column[Finding], ...] = (
     Column(title="SEVERITY", text=lambda one: one.severity.value, colour=lambda one: _COLOURS[one.severity]),
     Column(title="CHECK", text=lambda one: one.check),
-    Column(title="WHAT", text=lambda one: one.what, is_flexible=True),
+    Column(title="WHAT", text=lambda one: one.what, has_flexible_width=True),
     Column(title="WHERE", text=lambda one: one.where),
     Column(title="REMEDY", text=lambda one: one.remedy),
 )
@@ -62,9 +62,13 @@ def doctor(config_directory: Path | None, host: str | None, output: OutputOption
 
 def _run_checks(directory: Path | None, host: str | None) -> OutputListing[Finding]:
     # These two come first, because they fork: nothing here may have started a thread before.
-    if (refusal := kernel.find_refused_call()) is not None:
+    if (refusal := kernel.find_refused_system_call()) is not None:
         found = Finding(
-            check="kernel", severity=Severity.ERROR, what=refusal, where="this machine", remedy=kernel.REQUIREMENT_TEXT
+            check="kernel",
+            severity=Severity.ERROR,
+            what=refusal,
+            where="this machine",
+            remedy=kernel.KERNEL_REQUIREMENT_TEXT,
         )
         return build_doctor_listing([found], remarks=("nothing else was checked",))
     reading, config_finding = _try_read_configuration(directory, host)
@@ -73,10 +77,12 @@ def _run_checks(directory: Path | None, host: str | None) -> OutputListing[Findi
     from quaestor_actors.cli.doctor.installation import check_installation, check_running_code
     from quaestor_actors.cli.doctor.peers import check_peers
 
-    base = runtime_directory.find_base_directory(os.environ)
+    base = runtime_directory.find_runtime_base_directory(os.environ)
     # Clusters of a login session, and those that cron or `su` have started, are in different directories.
     others = [
-        each for each in runtime_directory.list_other_base_directories(os.environ) if os.access(each, os.R_OK | os.X_OK)
+        each
+        for each in runtime_directory.list_other_runtime_base_dirs(os.environ)
+        if os.access(each, os.R_OK | os.X_OK)
     ]
     findings = [
         *check_installation(),
@@ -105,7 +111,7 @@ def _try_read_configuration(
 ) -> tuple[ConfigurationReading | None, Finding | None]:
     try:
         return ConfigurationReader(
-            partial(read_like_launcher, partial(read_cluster_or_balancer, host=host)), directory
+            partial(read_with_launcher_environment, partial(read_cluster_or_balancer_config, host=host)), directory
         ).wait_for_result(), None
     except ConfigError as error:
         if _NO_CONFIGURATION_TEXT not in str(error):
@@ -140,7 +146,7 @@ def build_doctor_listing(findings: list[Finding], *, remarks: tuple[str, ...] = 
         columns=_COLUMNS,
         rows=rows,
         document=document,
-        custom_lines=tuple(line for one in rows for line in _render_finding(one)),
+        lines_instead_of_table=tuple(line for one in rows for line in _render_finding(one)),
         remarks=(*remarks, *(() if rows else ("nothing is wrong",))),
     )
 

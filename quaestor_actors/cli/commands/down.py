@@ -19,10 +19,13 @@ from quaestor_actors.cli.terminal.progress_line import ProgressReporter
 from quaestor_actors.core.diagnosis.problems import describe_leftover_members
 from quaestor_actors.core.hosts.near_names import format_name_list
 from quaestor_actors.core.states import (
-    HostPresence,
+    HostConnectionState,
 )
-from quaestor_actors.daemon.launcher.leftover_members import end_unsupervised_members, select_ending_with_cluster
-from quaestor_actors.daemon.launcher.service_unit import find_start_command
+from quaestor_actors.daemon.launcher.leftover_members import (
+    end_unsupervised_members,
+    select_members_ending_with_cluster,
+)
+from quaestor_actors.daemon.launcher.service_unit import find_systemctl_start_command
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.hosts import fetch_status_of_all_hosts, read_own_host_name
@@ -68,7 +71,7 @@ class _ShutdownWait:
     """The deadline and progress display of a command that waits for a cluster to stop."""
 
     deadline: float | None
-    quiet_until: float = field(default_factory=lambda: time.monotonic() + PROGRESS_DELAY_S)
+    progress_starts_at: float = field(default_factory=lambda: time.monotonic() + PROGRESS_DELAY_S)
     progress: ProgressReporter = field(default_factory=create_stderr_progress)
     exit_hint: str = "nothing has been asked to stop yet"
     """The message that says what happens to the cluster if this command exits now."""
@@ -78,7 +81,7 @@ class _ShutdownWait:
         left_s = None if self.deadline is None else self.deadline - time.monotonic()
         if left_s is not None and left_s <= 0:
             self.give_up(f"not done in time: {what}", ExitCode.TIMED_OUT)
-        if time.monotonic() >= self.quiet_until:
+        if time.monotonic() >= self.progress_starts_at:
             self.progress.show(what, left_s=left_s, next_step=next_step)
 
     def give_up(self, why: str, code: ExitCode) -> None:
@@ -101,7 +104,7 @@ def _stop_cluster(name: str | None, wait: _ShutdownWait, *, with_members: bool, 
         for runtime_path, members in orphans.items():
             _stop_orphans(runtime_path, members, wait, force=force)
         return
-    hints = _collect_hints(directory)
+    hints = _collect_post_shutdown_hints(directory)
 
     def on_stop_requested() -> None:
         wait.exit_hint = f"{directory.name} continues to stop, and `quaestor down` waits for it again"
@@ -123,26 +126,28 @@ def _stop_cluster(name: str | None, wait: _ShutdownWait, *, with_members: bool, 
         for runtime_path, members in find_orphans_by_directory(os.environ, directory.name).items()
     }
     members = orphans.get(directory.absolute(), {})
-    due = members if with_members else select_ending_with_cluster(directory, members) if has_left else {}
+    due = members if with_members else select_members_ending_with_cluster(directory, members) if has_left else {}
     if due:
         _stop_orphans(directory, due, wait, force=force)
     if running := {pid: member for pid, member in members.items() if pid not in due}:
         click.echo(f"quaestor: {describe_leftover_members(running, directory.name)}", err=True)
 
 
-def _collect_hints(directory: Path) -> list[str]:
+def _collect_post_shutdown_hints(directory: Path) -> list[str]:
     """Return the hints to print after a cluster has stopped, such as how to start it again.
 
     Call this while the cluster still runs.
     """
     found = []
     launcher = runtime_directory.find_launcher_pid(directory)
-    if launcher is not None and (command := find_start_command(launcher)) is not None:
+    if launcher is not None and (command := find_systemctl_start_command(launcher)) is not None:
         found.append(f"it ran as a service: `{command}` starts it again")
     with suppress(NotRunningError, OperationError):
         if here := read_own_host_name(directory):
             others = [
-                host.name for host in fetch_status_of_all_hosts(directory).hosts if host.state == HostPresence.JOINED
+                host.name
+                for host in fetch_status_of_all_hosts(directory).hosts
+                if host.state == HostConnectionState.JOINED
             ]
             if others:
                 keeps = "keeps" if len(others) == 1 else "keep"

@@ -11,13 +11,13 @@ from typing import NoReturn
 import click
 
 from quaestor_actors.cli.options import add_period_options, cluster_option
-from quaestor_actors.cli.shell_completion import complete_subjects
+from quaestor_actors.cli.shell_completion import complete_all_selector_names
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_static_output_options
 from quaestor_actors.core.event import Event
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.periods import Period
-from quaestor_actors.operations.queries.events_of_hosts import DEFAULT_EVENT_COUNT, ClusterEventReader
-from quaestor_actors.operations.queries.group_events import GroupEvents
+from quaestor_actors.operations.queries.events_of_hosts import DEFAULT_EVENT_COUNT, AllHostsEventReader
+from quaestor_actors.operations.queries.group_events import GroupEventReader
 from quaestor_actors.operations.queries.host_records import HostRecords
 from quaestor_actors.operations.queries.records import (
     describe_cluster_choice,
@@ -30,7 +30,7 @@ from quaestor_actors.operations.views.listing import OutputFormat, OutputListing
 
 
 @click.command()
-@click.argument("selectors", nargs=-1, metavar="[SELECTOR]...", shell_complete=complete_subjects)
+@click.argument("selectors", nargs=-1, metavar="[SELECTOR]...", shell_complete=complete_all_selector_names)
 @click.option("-f", "--follow", "is_followed", is_flag=True, help="Keep showing new events until Ctrl+C.")
 @add_period_options
 @click.option(
@@ -65,12 +65,12 @@ def events(
     if count is None and not period:
         count = DEFAULT_EVENT_COUNT
     try:
-        source = ClusterEventReader(logs, open_host_records_by_name(cluster) if cluster else HostRecords(), selectors)
-        found = source.read_newest(period, count)
+        source = AllHostsEventReader(logs, open_host_records_by_name(cluster) if cluster else HostRecords(), selectors)
+        found = source.read_newest_events(period, count)
     except NotRunningError as error:
         emit_remark(f"these are the events of this host alone ({error})")
-        source = ClusterEventReader(logs, HostRecords(), selectors)
-        found = source.read_newest(period, count)
+        source = AllHostsEventReader(logs, HostRecords(), selectors)
+        found = source.read_newest_events(period, count)
     if is_followed:
         _follow_events(source, found, cluster=cluster, output=output)
     output.show(lambda: build_host_events_listing(found, cluster=cluster, remarks=source.warnings))
@@ -81,27 +81,27 @@ def _choose_log_directory(name: str | None, selectors: Sequence[str]) -> Path | 
     try:
         directory = find_log_directory(name)
     except NotRunningError:
-        if name is not None or not GroupEvents().exists:
+        if name is not None or not GroupEventReader().has_event_file:
             raise
         return None
     except OperationError:
         # Several clusters run here, which does not matter for groups.
-        if not _are_groups(selectors):
+        if not _are_all_group_selectors(selectors):
             raise
         return None
-    if name is None and (choice := describe_cluster_choice(directory)) and not _are_groups(selectors):
+    if name is None and (choice := describe_cluster_choice(directory)) and not _are_all_group_selectors(selectors):
         emit_remark(choice)
     return directory
 
 
-def _are_groups(selectors: Sequence[str]) -> bool:
-    return bool(selectors) and all(GroupEvents().read_new([each], count=1) for each in selectors)
+def _are_all_group_selectors(selectors: Sequence[str]) -> bool:
+    return bool(selectors) and all(GroupEventReader().read_new_events([each], count=1) for each in selectors)
 
 
 def _follow_events(
-    source: ClusterEventReader, found: Sequence[HostEvent], *, cluster: str, output: OutputOptions
+    source: AllHostsEventReader, found: Sequence[HostEvent], *, cluster: str, output: OutputOptions
 ) -> NoReturn:
-    if output.form is OutputFormat.TSV:
+    if output.output_format is OutputFormat.TSV:
         click.echo(render_listing(build_host_events_listing((), cluster=cluster), OutputFormat.TSV))
     while True:
         for one in found:
@@ -109,18 +109,18 @@ def _follow_events(
             _print_event(listing.rows[0], listing, output)
         sys.stdout.flush()
         time.sleep(source.poll_interval_s)
-        found = source.read_new()
+        found = source.read_new_events()
 
 
 def _print_event(event: Event, listing: OutputListing[Event], output: OutputOptions) -> None:
     """Print one event in the chosen output format: a text line, a TSV row or a document."""
     screen = output.measure_screen()
-    match output.form:
+    match output.output_format:
         case OutputFormat.TABLE | OutputFormat.WIDE:
-            width = screen.width if output.form is OutputFormat.TABLE else None
+            width = screen.width if output.output_format is OutputFormat.TABLE else None
             text = render_line(format_event_line(event), width=width, has_colours=screen.has_colours)
         case OutputFormat.TSV:
             text = render_listing(listing, OutputFormat.TSV).partition("\n")[2]
         case _:
-            text = render_listing(listing, output.form, is_compact=True)
+            text = render_listing(listing, output.output_format, is_compact=True)
     click.echo(text, color=screen.has_colours)

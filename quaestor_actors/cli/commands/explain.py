@@ -5,19 +5,19 @@ from __future__ import annotations
 import click
 
 from quaestor_actors.cli.options import cluster_option
-from quaestor_actors.cli.shell_completion import complete_subjects
+from quaestor_actors.cli.shell_completion import complete_all_selector_names
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_output_options
 from quaestor_actors.core.event import Event
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.operations.queries.loads import fetch_status_with_loads
-from quaestor_actors.operations.reports.explain import ExplainLayout, fetch_explain_listing, fetch_group_listing
+from quaestor_actors.operations.reports.explain import ExplainLayout, fetch_explain_listing, fetch_group_explain_listing
 from quaestor_actors.operations.views.listing import OutputFormat, OutputListing
 from quaestor_actors.operations.views.status import list_problems
 
 
 @click.command()
-@click.argument("who", metavar="[MEMBER]", required=False, shell_complete=complete_subjects)
+@click.argument("who", metavar="[MEMBER]", required=False, shell_complete=complete_all_selector_names)
 @cluster_option
 @add_output_options
 def explain(who: str | None, name: str | None, output: OutputOptions) -> None:
@@ -33,13 +33,13 @@ def explain(who: str | None, name: str | None, output: OutputOptions) -> None:
     """
 
     def build_listing() -> OutputListing[Event]:
-        width = ExplainLayout(width=output.measure_screen().width, is_wide=output.form is OutputFormat.WIDE)
+        width = ExplainLayout(width=output.measure_screen().width, is_wide=output.output_format is OutputFormat.WIDE)
         try:
             directory = find_running_cluster(name)
         except (NotRunningError, OperationError) as error:
             if who is None or name is not None:
                 raise
-            return fetch_group_listing(who, error, width)
+            return fetch_group_explain_listing(who, error, width)
         if who is not None:
             return fetch_explain_listing(directory, who, width, has_groups=name is None)
         if not (found := list_problems(fetch_status_with_loads(directory))):

@@ -11,12 +11,12 @@ from quaestor_actors.cli.server_options import add_server_options, normalize_add
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_output_options
 from quaestor_actors.core.states import HealthCheckStatus
 from quaestor_actors.operations.exit_codes import ExitCode
-from quaestor_actors.operations.queries.server_access import ConnectionOptions
+from quaestor_actors.operations.queries.server_access import GrpcConnectionOptions
 from quaestor_actors.operations.views.listing import (
     SCHEMA_VERSION,
     Column,
     OutputListing,
-    TableTier,
+    TableDetailLevel,
     choose_state_colour,
 )
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
     from quaestor_actors.operations.views.documents.listings import HealthDocument
 
-EXIT_CODES = {
+EXIT_CODES_BY_STATUS = {
     HealthCheckStatus.SERVING: ExitCode.OK,
     HealthCheckStatus.NOT_SERVING: ExitCode.NOT_HEALTHY,
     HealthCheckStatus.UNKNOWN: ExitCode.NOT_HEALTHY,
@@ -51,11 +51,16 @@ _COLUMNS: tuple[Column[HealthAnswer], ...] = (
     Column(
         title="SERVICE",
         text=lambda one: one.service or "-",
-        exact_text=lambda one: one.service,
-        tier=TableTier.CONDENSED,
+        tsv_text=lambda one: one.service,
+        min_detail_level=TableDetailLevel.CONDENSED,
     ),
     Column(title="STATUS", text=lambda one: one.status.value, colour=lambda one: choose_state_colour(one.status)),
-    Column(title="WHY", text=lambda one: one.reason, is_flexible=True, is_informative=lambda one: bool(one.reason)),
+    Column(
+        title="WHY",
+        text=lambda one: one.reason,
+        has_flexible_width=True,
+        has_content_to_show=lambda one: bool(one.reason),
+    ),
 )
 
 
@@ -85,7 +90,7 @@ def build_health_listing(answer: HealthAnswer) -> OutputListing[HealthAnswer]:
 @click.argument("service", default="")
 @add_server_options
 @add_output_options
-def health(address: str, service: str, access: ConnectionOptions, output: OutputOptions) -> int:
+def health(address: str, service: str, access: GrpcConnectionOptions, output: OutputOptions) -> int:
     """Ask the server at ADDRESS (HOST:PORT) whether it is serving, using grpc.health.v1.
 
     Without SERVICE, the command checks the server as a whole. It exits with 0 for SERVING, with 3 for NOT_SERVING or
@@ -94,10 +99,10 @@ def health(address: str, service: str, access: ConnectionOptions, output: Output
     Example: quaestor health localhost:5161 Worker
     """
     listing = output.show(lambda: build_health_listing(check_health(address, service, access)))
-    return EXIT_CODES[listing.rows[0].status]
+    return EXIT_CODES_BY_STATUS[listing.rows[0].status]
 
 
-def check_health(address: str, service: str, access: ConnectionOptions) -> HealthAnswer:
+def check_health(address: str, service: str, access: GrpcConnectionOptions) -> HealthAnswer:
     """Send a gRPC health check for a service, and return the result.
 
     A server that does not answer has the status `unreachable`.
@@ -129,7 +134,9 @@ def check_health(address: str, service: str, access: ConnectionOptions) -> Healt
         )
 
 
-def _classify_rpc_error(error: grpc.RpcError, *, address: str, service: str, access: ConnectionOptions) -> HealthAnswer:
+def _classify_rpc_error(
+    error: grpc.RpcError, *, address: str, service: str, access: GrpcConnectionOptions
+) -> HealthAnswer:
     import grpc
 
     from quaestor_actors.operations.queries.grpc_failure import explain_rpc_error

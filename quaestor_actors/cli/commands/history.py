@@ -9,9 +9,9 @@ import click
 from quaestor_actors.cli.options import cluster_option
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_output_options
 from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry
-from quaestor_actors.operations.queries.history import list_changed_files, load_cluster_history, require_entry
+from quaestor_actors.operations.queries.history import list_changed_files, load_cluster_history, require_history_entry
 from quaestor_actors.operations.queries.records import describe_cluster_choice
-from quaestor_actors.operations.views.history import HistoryRow, build_entry_listing, build_history_listing
+from quaestor_actors.operations.views.history import HistoryRow, build_history_entry_listing, build_history_listing
 from quaestor_actors.operations.views.listing import OutputListing
 
 
@@ -40,7 +40,7 @@ def history(
         if number is None:
             raise click.UsageError("--files needs the number of a configuration: quaestor history 7 --files")
         _, past = load_cluster_history(name)
-        click.echo(_select_file_content(require_entry(past, number), file), nl=False)
+        click.echo(_select_file_content(require_history_entry(past, number), file), nl=False)
         return
 
     def build_listing() -> OutputListing[HistoryRow]:
@@ -49,9 +49,9 @@ def history(
             choice = "" if name is not None else describe_cluster_choice(directory)
             remarks = (*_describe_changed_files(past), *([choice] if choice else []))
             return build_history_listing(past, cluster=directory.name, remarks=remarks)
-        entry = require_entry(past, number)
+        entry = require_history_entry(past, number)
         width = output.measure_screen().width
-        return build_entry_listing(
+        return build_history_entry_listing(
             past, entry, _diff_against_previous(past, entry), cluster=directory.name, width=width
         )
 
@@ -84,6 +84,6 @@ def _diff_against_previous(past: ConfigurationHistory, entry: HistoryEntry) -> t
 
 def _describe_changed_files(past: ConfigurationHistory) -> tuple[str, ...]:
     """Return a remark on the files that differ from the configuration in force."""
-    if past.in_force is None or not (changed := list_changed_files(past.in_force.configuration)):
+    if past.entry_in_force is None or not (changed := list_changed_files(past.entry_in_force.configuration)):
         return ()
-    return (f"not as in {past.in_force.number}, which is in force: {', '.join(changed)}",)
+    return (f"not as in {past.entry_in_force.number}, which is in force: {', '.join(changed)}",)

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 import click
 
-from quaestor_actors.cli.commands.scale import print_change
+from quaestor_actors.cli.commands.scale import print_member_change
 from quaestor_actors.cli.terminal.following import wait_for_change
 from quaestor_actors.core.changes.confirmation import is_same_configuration
 from quaestor_actors.core.changes.plan import ChangePlan, summarize_actions
@@ -17,18 +17,18 @@ from quaestor_actors.errors import ConflictError, NotRunningError, OperationErro
 from quaestor_actors.operations.actions.host_rollout import (
     HostRollout,
     OutdatedPlanError,
-    change_host,
-    check_digest,
+    check_confirmed_plan_digest,
     fetch_plans,
+    request_host_config_change,
 )
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.hosts import THIS_HOST, fetch_local_status
-from quaestor_actors.operations.views.changes import format_change_lines
+from quaestor_actors.operations.views.changes import format_config_change_lines
 from quaestor_actors.operations.views.plan import (
     add_host_to_subjects,
     describe_empty_plan,
-    list_steps,
+    format_plan_steps,
     list_unfinished_actions,
 )
 from quaestor_actors.operations.waiting.outcome import RequestedChange
@@ -71,7 +71,7 @@ def run_rollout(rollout: HostRollout, options: ChangeOptions, *, file: str = "")
     plans = fetch_plans(rollout)
     if options.digest:
         try:
-            check_digest(rollout, plans, options.digest)
+            check_confirmed_plan_digest(rollout, plans, options.digest)
         except OutdatedPlanError as error:
             raise _build_outdated_plan_error(error) from error
     _print_plans(rollout, plans, file)
@@ -80,7 +80,7 @@ def run_rollout(rollout: HostRollout, options: ChangeOptions, *, file: str = "")
     if rollout.host_order == (THIS_HOST,):
         change = _begin_confirmed_change(rollout, THIS_HOST, plans[THIS_HOST], options, file)
         if not options.no_wait:
-            follow_change(change, rollout.directory.name, options.timeout_s)
+            wait_for_local_change(change, rollout.directory.name, options.timeout_s)
         return
     changes = [_change_host_and_wait(rollout, host, plans[host], options) for host in rollout.host_order]
     # A later host may be the coordinator, and have placed new floating members on an earlier one.
@@ -98,12 +98,12 @@ def _print_plans(rollout: HostRollout, plans: Mapping[str, ChangePlan], file: st
     for host, plan in plans.items():
         for action in add_host_to_subjects(summarize_actions(plan.actions), host):
             click.echo(str(action))
-        remarks += list_steps(plan, host)
+        remarks += format_plan_steps(plan, host)
     if THIS_HOST in plans and not plans[THIS_HOST].actions:
         tree = fetch_local_status(rollout.directory).tree
         remarks = [
             describe_empty_plan(file, list_unfinished_actions(tree)),
-            *format_change_lines(tree.change, tree.agents, time.time()),
+            *format_config_change_lines(tree.change, tree.agents, time.time()),
         ]
     for line in remarks:
         click.echo(line, err=True)
@@ -119,7 +119,7 @@ def _begin_confirmed_change(
     confirmations_left = _MAX_AUTO_CONFIRMATIONS if options.skips_confirmation else 0
     while True:
         try:
-            return change_host(rollout, host, plan, options.command_name)
+            return request_host_config_change(rollout, host, plan, options.command_name)
         except OutdatedPlanError as error:
             # The file watch may have begun these very files, or given them up, since the plan was made.
             confirmations_left = confirmations_left - 1 if is_same_configuration(plan, error.plans[host]) else -1
@@ -171,12 +171,12 @@ def _describe_other_hosts(order: tuple[str, ...], current: str) -> str:
     return "; ".join(parts) or "there is no other host"
 
 
-def follow_change(change: RequestedChange, cluster: str, timeout_s: float | None) -> None:
+def wait_for_local_change(change: RequestedChange, cluster: str, timeout_s: float | None) -> None:
     """Wait for a change of this host's configuration, and print each member as it finishes.
 
     If `timeout_s` is None, the default timeout applies.
     """
-    wait_for_change(change, cluster, CHANGE_TIMEOUT_S if timeout_s is None else timeout_s, print_change)
+    wait_for_change(change, cluster, CHANGE_TIMEOUT_S if timeout_s is None else timeout_s, print_member_change)
 
 
 def ask_for_confirmation() -> None:

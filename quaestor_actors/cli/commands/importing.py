@@ -55,13 +55,13 @@ def import_(
     absolute_directory = file.parent
     found = import_configuration(files, kind=kind, profile=profile)
     name = name or sanitize_name(found.name) or "cluster"
-    is_private = not found.sources.are_public
+    is_private = not found.sources.are_world_readable
     _write_configuration(
         file, render_configuration(found, name=name, directory=absolute_directory), is_private=is_private
     )
     counts = (
         f"{_format_count(len(found.agents), 'agent')} from {_format_count(found.program_count, 'program')} of "
-        f"{found.tool}"
+        f"{found.source_tool_name}"
     )
     privacy = "; only you may read it, because not everybody may read its sources" if is_private else ""
     click.echo(f"wrote {directory / file.name}: {counts}{privacy}")
@@ -70,7 +70,9 @@ def import_(
     where = format_config_option(directory)
     click.echo(f"quaestor check{where}:")
     click.get_current_context().invoke(check, config_directory=directory, host=None)
-    click.echo(f"next: stop the programs in {found.tool}; then `quaestor cluster{where}` runs them", err=True)
+    click.echo(
+        f"next: stop the programs in {found.source_tool_name}; then `quaestor cluster{where}` runs them", err=True
+    )
 
 
 def _format_count(number: int, noun: str) -> str:

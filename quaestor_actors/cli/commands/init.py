@@ -21,25 +21,25 @@ from quaestor_actors.cli.new_configuration import (
     force_option,
     format_config_option,
 )
-from quaestor_actors.core.agent.known_programs import recognise_command
+from quaestor_actors.core.agent.known_programs import detect_single_instance_program
 from quaestor_actors.core.placeholders import PORT_PLACEHOLDER
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, MAX_MEMBERS, WORKER
 from quaestor_actors.errors import OperationError
-from quaestor_actors.operations.views.starter import StarterConfig, render_starter_config
+from quaestor_actors.operations.views.starter import InitialConfig, render_initial_config
 from quaestor_actors.util.directory_names import find_current_directory
 
-EXAMPLE = f"quaestor init --service Greeter -- python server.py {PORT_PLACEHOLDER}"
+EXAMPLE_COMMAND = f"quaestor init --service Greeter -- python server.py {PORT_PLACEHOLDER}"
 
-_ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)=(.*)", re.ASCII | re.DOTALL)
+_ENV_ASSIGNMENT_PATTERN = re.compile(r"([A-Za-z_]\w*)=(.*)", re.ASCII | re.DOTALL)
 
-_RUNNER_WORDS = re.compile(
+_INTERPRETER_PATTERN = re.compile(
     r"(?:python|pypy|node|deno|bun|ruby|perl|php|java|go|dotnet|bash|sh|env|uv|uvx|poetry|pipenv|npm|npx|yarn|pnpm|run|"
     r"start|exec|uvicorn|hypercorn|gunicorn|granian|daphne|flask)[\d.]*"
 )
 """The pattern of interpreters and wrappers, such as `python` or `npx`, that precede a program's name."""
 
-_SCRIPT = re.compile(r"(.+)\.(?:py|pyz|js|mjs|cjs|ts|rb|pl|php|java|go|jar|war|dll|sh|exe)", re.IGNORECASE)
-_VERSION = re.compile(r"[-_]v?\d+(?:\.\d+)*(?:[-.]\w+)*$")
+_SCRIPT_FILE_PATTERN = re.compile(r"(.+)\.(?:py|pyz|js|mjs|cjs|ts|rb|pl|php|java|go|jar|war|dll|sh|exe)", re.IGNORECASE)
+_VERSION_SUFFIX_PATTERN = re.compile(r"[-_]v?\d+(?:\.\d+)*(?:[-.]\w+)*$")
 _GENERIC_MODULE_NAMES = frozenset({"main", "__main__", "app", "application", "asgi", "wsgi"})
 """The module names that are too generic to name an agent, so that their package's name is used."""
 
@@ -47,7 +47,7 @@ _GENERIC_DIRECTORY_NAMES = frozenset({"conf", "config", "etc", "quaestor"})
 """The directory names that are too generic to name a cluster, so that their parent's name is used."""
 
 
-class _TrailingCommand(click.Command):
+class _CommandWithTrailingProgram(click.Command):
     """A click command whose last argument is a program's command line, which has its own options."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -60,11 +60,11 @@ class _TrailingCommand(click.Command):
         rest = super().parse_args(ctx, args)
         for word in () if has_separator else ctx.params.get("command", ()):
             if (name := word.partition("=")[0]) in own:
-                ctx.fail(f"{name} is after the command, which would get it; write it before, as in: {EXAMPLE}")
+                ctx.fail(f"{name} is after the command, which would get it; write it before, as in: {EXAMPLE_COMMAND}")
         return rest
 
 
-@click.command(cls=_TrailingCommand, context_settings={"allow_interspersed_args": False})
+@click.command(cls=_CommandWithTrailingProgram, context_settings={"allow_interspersed_args": False})
 @click.option(
     "--service",
     "services",
@@ -88,12 +88,12 @@ def init(command: tuple[str, ...], *, services: tuple[str, ...], count: int, dir
     """
     # Only this command needs the package of the configuration, and only when it runs.
     from quaestor_actors.config import LOAD_BALANCER_FILE
-    from quaestor_actors.config.locate import find_name_variants
+    from quaestor_actors.config.locate import find_files_in_any_spelling
 
     file = choose_new_config_path(directory, force=force)
     absolute_directory = file.parent
-    balancer_files = find_name_variants(absolute_directory, LOAD_BALANCER_FILE)
-    starter = build_starter(
+    balancer_files = find_files_in_any_spelling(absolute_directory, LOAD_BALANCER_FILE)
+    starter = build_initial_config(
         command,
         services=services,
         count=count,
@@ -104,7 +104,7 @@ def init(command: tuple[str, ...], *, services: tuple[str, ...], count: int, dir
     is_new = not absolute_directory.exists()
     try:
         absolute_directory.mkdir(parents=True, exist_ok=True)
-        file.write_text(render_starter_config(starter), encoding="utf-8")
+        file.write_text(render_initial_config(starter), encoding="utf-8")
     except OSError as error:
         raise OperationError(f"cannot write {error.filename}: {error.strerror}") from error
     click.echo(f"wrote {directory / file.name}{', in a new directory' if is_new else ''}")
@@ -112,7 +112,7 @@ def init(command: tuple[str, ...], *, services: tuple[str, ...], count: int, dir
     click.echo(f"next: `quaestor cluster{where}` runs it, and `quaestor status` shows it", err=True)
 
 
-def build_starter(
+def build_initial_config(
     command: tuple[str, ...],
     *,
     services: tuple[str, ...],
@@ -120,7 +120,7 @@ def build_starter(
     directory: Path,
     environ: Mapping[str, str],
     balancer_file: str = "",
-) -> StarterConfig:
+) -> InitialConfig:
     """Return the initial configuration that runs the given command as an agent.
 
     Args:
@@ -142,27 +142,31 @@ def build_starter(
         # The whole command in one pair of quotes.
         with contextlib.suppress(ValueError):
             command = tuple(shlex.split(command[0]))
-    assignments = [found for word in takewhile(_ASSIGNMENT.fullmatch, command) if (found := _ASSIGNMENT.match(word))]
+    assignments = [
+        found
+        for word in takewhile(_ENV_ASSIGNMENT_PATTERN.fullmatch, command)
+        if (found := _ENV_ASSIGNMENT_PATTERN.match(word))
+    ]
     words = command[len(assignments) :]
     if not words:
-        raise click.UsageError(f"name the command that runs your service, as in: {EXAMPLE}")
-    starter = StarterConfig(
+        raise click.UsageError(f"name the command that runs your service, as in: {EXAMPLE_COMMAND}")
+    starter = InitialConfig(
         cluster=_derive_cluster_name(directory),
         agent=_derive_agent_name(words, services),
         program=_resolve_program(words[0], directory=directory, here=here, environ=environ),
         arguments=words[1:],
-        variables=tuple((found[1], found[2]) for found in assignments),
+        environment_variables=tuple((found[1], found[2]) for found in assignments),
         working_directory=_make_relative(directory, here, here=here),
         services=tuple(dict.fromkeys(services)),
         count=count,
-        balancer_file=balancer_file,
-        known_program=recognise_command(words),
+        existing_balancer_file=balancer_file,
+        known_stateful_program=detect_single_instance_program(words),
     )
-    _validate_starter(starter)
+    _validate_initial_config(starter)
     return starter
 
 
-def _validate_starter(starter: StarterConfig) -> None:
+def _validate_initial_config(starter: InitialConfig) -> None:
     """Raise a usage error for any value that the configuration's validation would reject."""
     # Imported late for the same reason as in `init`.
     from pydantic import TypeAdapter, ValidationError
@@ -170,7 +174,7 @@ def _validate_starter(starter: StarterConfig) -> None:
     from quaestor_actors.config.keys.value_rules import Arguments, FileName, ServiceName
     from quaestor_actors.config.keys.variables import find_variable_placeholder
 
-    for word in (starter.program, *starter.arguments, *dict(starter.variables).values(), *starter.services):
+    for word in (starter.program, *starter.arguments, *dict(starter.environment_variables).values(), *starter.services):
         if (found := find_variable_placeholder(word)) is not None:
             raise click.UsageError(f"{found} would not reach the program as it is; write it into the new file yourself")
     texts: list[tuple[Any, str]] = [
@@ -184,10 +188,12 @@ def _validate_starter(starter: StarterConfig) -> None:
             TypeAdapter(rule).validate_python(text)
         except ValidationError as error:
             raise click.UsageError(error.errors()[0]["msg"]) from error
-    if not starter.has_port and any(re.search(r"(?:^|[=:])\{?Port\}?$", argument) for argument in starter.arguments):
+    if not starter.has_port_placeholder and any(
+        re.search(r"(?:^|[=:])\{?Port\}?$", argument) for argument in starter.arguments
+    ):
         # Some shells remove the braces.
         raise click.UsageError(f"{PORT_PLACEHOLDER} needs both braces; put it in quotes: '{PORT_PLACEHOLDER}'")
-    if starter.services and not starter.has_port:
+    if starter.services and not starter.has_port_placeholder:
         raise click.UsageError(
             f"write {PORT_PLACEHOLDER} where the program takes its port, "
             f"as in `python server.py {PORT_PLACEHOLDER}` or "
@@ -243,7 +249,8 @@ def _derive_agent_name(words: Iterable[str], services: tuple[str, ...]) -> str:
     else:
         names = [word for word in words if not word.startswith("-") and PORT_PLACEHOLDER not in word]
         own = next(
-            (name for name in names if not _RUNNER_WORDS.fullmatch(PurePath(name).name)), names[0] if names else ""
+            (name for name in names if not _INTERPRETER_PATTERN.fullmatch(PurePath(name).name)),
+            names[0] if names else "",
         )
         name = _sanitize_name(_extract_program_name(own))
     name = name[:1].upper() + name[1:]
@@ -257,8 +264,8 @@ def _extract_program_name(word: str) -> str:
     Both `shop.main:app` and `shop-1.0.jar` give `shop`.
     """
     name = PurePath(word.partition(":")[0]).name
-    if script := _SCRIPT.fullmatch(name):
-        return _VERSION.sub("", script[1])
+    if script := _SCRIPT_FILE_PATTERN.fullmatch(name):
+        return _VERSION_SUFFIX_PATTERN.sub("", script[1])
     return next((part for part in reversed(name.split(".")) if part.lower() not in _GENERIC_MODULE_NAMES), name)
 
 

@@ -19,22 +19,22 @@ import click
 
 from quaestor_actors.adapters.members.limit_rights import detect_cgroup_rights
 from quaestor_actors.adapters.records.runtime_directory import (
-    find_base_directory,
     find_home_directory,
+    find_runtime_base_directory,
     make_directories,
 )
 from quaestor_actors.cli.options import config_option
-from quaestor_actors.config import CLUSTER_FILE, find_leading_file, load_balancer, load_cluster
-from quaestor_actors.config.loaded import LoadedCluster
+from quaestor_actors.config import CLUSTER_FILE, find_main_config_file, load_cluster, load_standalone_balancer
+from quaestor_actors.config.loaded import LoadedClusterConfig
 from quaestor_actors.core.diagnosis.limit_rights import (
-    DELEGATE_SETTING,
+    SYSTEMD_DELEGATE_SETTING,
     build_limit_warning,
-    find_machine_obstacle,
+    find_machine_cgroup_problem,
     list_configured_limits,
 )
 from quaestor_actors.core.spec import ClusterSpec, ShutdownAction
 from quaestor_actors.core.tree.readiness import (
-    TREE_START_S,
+    TREE_START_ALLOWANCE_S,
     compute_max_member_stop_s,
     compute_max_shutdown_s,
     compute_max_startup_s,
@@ -46,11 +46,11 @@ from quaestor_actors.util.directory_names import find_current_directory
 
 PROGRAM_NAME = "quaestor"
 SYSTEM_UNIT_DIRECTORY = Path("/etc/systemd/system")
-SERVICE_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+SERVICE_SEARCH_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """The default PATH of a system service, see systemd.exec(5)."""
 TIMEOUT_MARGIN_S = 30.0
 """The seconds added to the launcher's own deadlines, so that systemd never acts before the launcher."""
-WATCHDOG_S = 30
+SYSTEMD_WATCHDOG_TIMEOUT_S = 30
 RESTART_DELAY_S = 2
 NOFILE_LIMITS = "65536:524288"
 """The service's soft and hard limits of open files.
@@ -65,7 +65,7 @@ RELEASE_CGROUP_SCRIPT = (
 
 systemd runs it in `.control` below the service.
 """
-UNIT_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9:_.-]{0,199}")
+UNIT_NAME_PATTERN = re.compile(r"[A-Za-z0-9_][A-Za-z0-9:_.-]{0,199}")
 """The pattern of the unit names that systemd.unit(5) allows, without templates and escapes."""
 UnitLines = list[str]
 
@@ -83,7 +83,7 @@ class SystemdService:
     """The absolute path of the configuration directory."""
     is_user_service: bool
     """Whether this is a user service (`systemctl --user`) instead of a system service."""
-    run_as: str | None = None
+    run_as_user: str | None = None
     """The user that a system service runs as, or None for root."""
 
     @property
@@ -144,7 +144,7 @@ def _format_systemctl(service: SystemdService) -> str:
 
 
 def _render_start_settings(service: SystemdService) -> UnitLines:
-    ready_s = TREE_START_S + compute_max_startup_s(service.spec)
+    ready_s = TREE_START_ALLOWANCE_S + compute_max_startup_s(service.spec)
     arguments = " ".join(
         quote_argument(text) for text in (service.subcommand, "--configDir", str(service.config_directory))
     )
@@ -166,10 +166,10 @@ def _render_start_settings(service: SystemdService) -> UnitLines:
 
 
 def _render_user_settings(service: SystemdService) -> UnitLines:
-    if service.run_as is None:
+    if service.run_as_user is None:
         return []
     return [
-        f"User={_escape_specifiers(service.run_as)}",
+        f"User={_escape_specifiers(service.run_as_user)}",
         "# Its files stay when the service stops. The next start uses them to find the members that keep running.",
         f"RuntimeDirectory={service.directory_name}",
         "RuntimeDirectoryMode=0700",
@@ -205,7 +205,7 @@ def _render_stop_settings(service: SystemdService) -> UnitLines:
         f"RestartPreventExitStatus={int(ExitCode.USAGE)} {int(ExitCode.CONFLICT)}",
         "# The launcher resets the watchdog while its actors answer. If they hang, systemd kills the launcher and",
         "# starts it again. Members keep running. It uses SIGKILL, because a core dump would contain the cookie.",
-        f"WatchdogSec={WATCHDOG_S}",
+        f"WatchdogSec={SYSTEMD_WATCHDOG_TIMEOUT_S}",
         "WatchdogSignal=SIGKILL",
         "# If the kernel kills a member for its memory, the agent restarts it. The default stops the whole service.",
         "OOMPolicy=continue",
@@ -224,7 +224,7 @@ def _render_limit_settings(service: SystemdService) -> UnitLines:
         lines += ["# No NoNewPrivileges=yes: agents here start members as other users, with the rights of these users."]
     else:
         lines += ["# Must be `no` if a member needs sudo or file capabilities."]
-        if service.is_user_service or service.run_as is not None:
+        if service.is_user_service or service.run_as_user is not None:
             lines += ["# Then remove LockPersonality and ProtectKernel..., too: for any user but root they imply it."]
         lines += ["NoNewPrivileges=yes"]
     lines += ["LockPersonality=yes"]
@@ -238,7 +238,7 @@ def _render_cgroup_settings(service: SystemdService) -> UnitLines:
         return [] if service.is_user_service else ["ProtectControlGroups=yes"]
     return [
         "# Members with memoryLimitMegabytes or cpuLimit get control groups below that of the service.",
-        DELEGATE_SETTING,
+        SYSTEMD_DELEGATE_SETTING,
         "# The kernel lets systemd start the next launcher only in a group that gives no controllers to its children.",
         "# So members that keep running have no limits until the next launcher, which sets them again.",
         f"ExecStopPost=-/bin/sh -c '{RELEASE_CGROUP_SCRIPT}'",
@@ -308,22 +308,22 @@ def _find_own_program() -> Path:
     )
 
 
-def _load_configuration(directory: Path | None, environ: Mapping[str, str]) -> tuple[str, Path, LoadedCluster]:
+def _load_configuration(directory: Path | None, environ: Mapping[str, str]) -> tuple[str, Path, LoadedClusterConfig]:
     """Return the subcommand, the directory and the loaded configuration, as the service will find them.
 
     Raises:
         ConfigError: there is no configuration, or it cannot be used.
     """
-    found, leading = find_leading_file(directory, cwd=find_current_directory())
+    found, leading = find_main_config_file(directory, cwd=find_current_directory())
     is_cluster = leading == CLUSTER_FILE
-    load: Callable[..., LoadedCluster] = load_cluster if is_cluster else load_balancer
+    load: Callable[..., LoadedClusterConfig] = load_cluster if is_cluster else load_standalone_balancer
     found = _require_printable_path(Path(os.path.abspath(found)))  # noqa: PTH100 - resolve() would follow links
     # The service runs in this directory, and executables may be relative to it.
     with contextlib.chdir(found):
         return "cluster" if is_cluster else "load-balancer", found, load(found, environ=environ)
 
 
-def _describe_shell_variables(service: SystemdService, loaded: LoadedCluster) -> str:
+def _describe_shell_variables(service: SystemdService, loaded: LoadedClusterConfig) -> str:
     """Return a warning if the configuration uses variables of this shell, or else an empty string."""
     used = [name for name, value in loaded.configuration.secrets.items() if value and name in os.environ]
     if not (names := [name for name in used if name != "PATH"]):
@@ -337,7 +337,7 @@ def _describe_shell_variables(service: SystemdService, loaded: LoadedCluster) ->
 
 def _list_agents_of_other_users(service: SystemdService) -> list[str]:
     """Return the agents whose members run as another user than the launcher."""
-    own = service.run_as or (_get_own_user_name() if service.is_user_service else "root")
+    own = service.run_as_user or (_get_own_user_name() if service.is_user_service else "root")
     return [f"{agent.agent_type} ({agent.user})" for agent in service.spec.agents if agent.user not in {None, own}]
 
 
@@ -349,9 +349,9 @@ def _get_own_user_name() -> str:
         return str(os.geteuid())
 
 
-def _check_users(service: SystemdService) -> None:
+def _check_can_switch_users(service: SystemdService) -> None:
     others = _list_agents_of_other_users(service)
-    if others and (service.is_user_service or service.run_as is not None):
+    if others and (service.is_user_service or service.run_as_user is not None):
         raise click.UsageError(f"only a service of root can start members as other users: {', '.join(others)}")
 
 
@@ -362,26 +362,26 @@ def _describe_insecure_path(service: SystemdService) -> str | None:
     """
     if service.is_user_service:
         return None
-    trusted = {0} if service.run_as is None else {0, pwd.getpwnam(service.run_as).pw_uid}
+    trusted = {0} if service.run_as_user is None else {0, pwd.getpwnam(service.run_as_user).pw_uid}
     for path in (service.program, Path(sys.prefix), service.config_directory):
         for place in (path, *path.parents):
             found = place.stat()
             writable = found.st_mode & 0o022 and not found.st_mode & stat.S_ISVTX
             if found.st_uid not in trusted or writable:
-                user = service.run_as or "root"
+                user = service.run_as_user or "root"
                 return f"{place} can be changed by others, who can thereby run any program as {user}"
     return None
 
 
-def _describe_impossible_limits(spec: ClusterSpec) -> Iterator[str]:
+def _describe_unenforceable_limits(spec: ClusterSpec) -> Iterator[str]:
     """Yield a warning for each configured CPU or memory limit that this machine cannot enforce.
 
     No setting of the unit can make these limits work.
     """
     if wanted := list(list_configured_limits(spec)):
-        rights = detect_cgroup_rights(os.getpid(), find_base_directory(os.environ) / spec.name / "agents")
+        rights = detect_cgroup_rights(os.getpid(), find_runtime_base_directory(os.environ) / spec.name / "agents")
         for agent, controller in wanted:
-            if (found := find_machine_obstacle(rights, controller)) is not None:
+            if (found := find_machine_cgroup_problem(rights, controller)) is not None:
                 yield str(build_limit_warning(agent, controller, found, if_started_here=False))
 
 
@@ -427,16 +427,16 @@ def list_next_steps(service: SystemdService, path: Path) -> list[str]:
     steps += [f"{systemctl} daemon-reload", f"{systemctl} enable --now {service.name}"]
     if service.is_user_service:
         return [*steps, "loginctl enable-linger    # to run also while you are not logged in", "quaestor status"]
-    place = "/run/quaestor" if service.run_as is None else f"/run/{service.directory_name}"
+    place = "/run/quaestor" if service.run_as_user is None else f"/run/{service.directory_name}"
     status = f"env QUAESTOR_RUNTIME_DIR={place} {shlex.quote(str(service.program))} status"
-    return [*steps, status if service.run_as is None else f"sudo -u {shlex.quote(service.run_as)} {status}"]
+    return [*steps, status if service.run_as_user is None else f"sudo -u {shlex.quote(service.run_as_user)} {status}"]
 
 
 def _parse_unit_name(_context: click.Context, _parameter: click.Parameter, value: str | None) -> str | None:
     if value is None:
         return None
     name = value.removesuffix(".service")
-    if not UNIT_NAME.fullmatch(name):
+    if not UNIT_NAME_PATTERN.fullmatch(name):
         raise click.BadParameter("a name has only letters, digits and : _ . -, and begins with a letter or digit")
     return name
 
@@ -484,7 +484,7 @@ def install_service(
         raise click.UsageError("--run-as is for system services; with --user the service runs as you")
     # A system service has another home and other settings. `{env:NAME}` needs the other variables, and gets a remark.
     others = {name: value for name, value in os.environ.items() if not name.startswith(("QUAESTOR_", "XDG_", "HOME"))}
-    environ = os.environ if per_user else {**others, "PATH": SERVICE_PATH}
+    environ = os.environ if per_user else {**others, "PATH": SERVICE_SEARCH_PATH}
     subcommand, directory, loaded = _load_configuration(config_directory, environ)
     service = SystemdService(
         name=name or "quaestor-" + re.sub(r"[^A-Za-z0-9:_.-]", "-", loaded.spec.name)[:100],
@@ -493,21 +493,21 @@ def install_service(
         subcommand=subcommand,
         config_directory=directory,
         is_user_service=per_user,
-        run_as=run_as,
+        run_as_user=run_as,
     )
-    _check_users(service)
+    _check_can_switch_users(service)
     for remark in (
         *loaded.warnings,
-        *_describe_impossible_limits(loaded.spec),
+        *_describe_unenforceable_limits(loaded.spec),
         _describe_shell_variables(service, loaded),
         _describe_insecure_path(service),
     ):
         if remark:
             click.echo(remark, err=True)
-    _write_or_print(service, output, force=force)
+    _write_or_print_unit(service, output, force=force)
 
 
-def _write_or_print(service: SystemdService, output: Path | None, *, force: bool) -> None:
+def _write_or_print_unit(service: SystemdService, output: Path | None, *, force: bool) -> None:
     text = render_unit_file(service)
     if output == Path("-"):
         click.echo(text, nl=False)

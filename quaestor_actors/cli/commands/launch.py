@@ -26,7 +26,7 @@ from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.daemon.launcher.console import (
     LOG_FORMAT_VARIABLE,
-    LOGGER,
+    LOGGER_NAME,
     Console,
     ConsoleLine,
     LogFormat,
@@ -38,8 +38,8 @@ from quaestor_actors.operations.exit_codes import choose_exit_code
 from quaestor_actors.operations.queries.configuration import (
     ConfigurationReader,
     ConfigurationReading,
-    read_cluster,
-    read_load_balancer,
+    read_cluster_config,
+    read_load_balancer_config,
 )
 from quaestor_actors.util import bounded, paths, running_code
 from quaestor_actors.util.directory_names import (
@@ -78,7 +78,7 @@ def _launch_and_report_errors(
     # SIGHUP asks for the files to be read again. It stays blocked until the launcher handles signals.
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, () if detach else {signal.SIGHUP})
     try:
-        return _read_and_launch(read, directory, console, log_format, detach=detach)
+        return _read_config_and_launch(read, directory, console, log_format, detach=detach)
     except QuaestorError as error:
         if log_format is LogFormat.CONSOLE:
             raise
@@ -88,7 +88,7 @@ def _launch_and_report_errors(
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
 
-def _read_and_launch(
+def _read_config_and_launch(
     read: Callable[..., ConfigurationReading],
     directory: Path | None,
     console: Console,
@@ -112,18 +112,18 @@ def _read_and_launch(
     launch = LaunchCommand(
         read_configuration=read,
         directory=directory,
-        is_balancer=read is read_load_balancer,
+        is_balancer=read is read_load_balancer_config,
         writers=FileWriteDetector(),
-        warn=lambda text: _print_remarks((f"{LOGGER}: {text}",), console),
+        warn=lambda text: _print_remarks((f"{LOGGER_NAME}: {text}",), console),
     )
     start = launch.choose_start_configuration(reader)
-    reading = start.reading
+    reading = start.loaded_configuration
     _print_remarks(reading.remarks, console)
     if start.refusal:
         launch.warn(f"running {reading.spec.name} from its history, because the files cannot be used:\n{start.refusal}")
     else:
         file = f"{reading.watched_files[0]}{_describe_sample_use(reading, directory)}"
-        console(ConsoleLine(text=f"{LOGGER}: running {reading.spec.name} from {file}"))
+        console(ConsoleLine(text=f"{LOGGER_NAME}: running {reading.spec.name} from {file}"))
     # Later readings use the directory by its name, not by where its links lead today: that may become the next release.
     place = build_stable_path(reading.watched_files[0].parent)
     here = _find_launch_directory(place)
@@ -139,7 +139,7 @@ def _read_and_launch(
     # Members without a workingDirectory start here.
     remember_current_directory(here)
 
-    def read_again(directory: Path | None, previous: Configuration | None) -> ConfigurationReading:
+    def reread_configuration(directory: Path | None, previous: Configuration | None) -> ConfigurationReading:
         # A process group of its own: cancelling the reader also ends the processes that it has started.
         os.setpgid(0, 0)
         # If the directory has gone, a configuration that needs no files there is still valid.
@@ -151,12 +151,12 @@ def _read_and_launch(
         # Programs may be missing only for files that were in force before.
         return read(directory, previous=previous, is_tolerant=bool(previous.digest))
 
-    def begin_reading(previous: Configuration | None) -> _ReloadReader:
-        return _ReloadReader(ConfigurationReader(partial(read_again, previous=previous), place), console)
+    def start_configuration_reader(previous: Configuration | None) -> _ReloadReader:
+        return _ReloadReader(ConfigurationReader(partial(reread_configuration, previous=previous), place), console)
 
     source = ConfigurationSource(
         files=tuple(place / file.name for file in reading.watched_files),
-        begin_reading=begin_reading,
+        begin_reading=start_configuration_reader,
         watched_patterns=reading.configuration.watched,
         read_at_ns=reader.began_at_ns,
         writers=launch.writers,
@@ -230,7 +230,7 @@ def cluster(config_directory: Path | None, host: str | None, detach: bool, log_f
     """
     # Secrets are removed from the environment of this process; later readings still check whether they are set.
     environ = dict(os.environ)
-    read = partial(read_cluster, host=host, environ=environ)
+    read = partial(read_cluster_config, host=host, environ=environ)
     return _launch_and_report_errors(read, config_directory, LogFormat(log_format), detach=detach)
 
 
@@ -245,4 +245,4 @@ def load_balancer(config_directory: Path | None, detach: bool, log_format: str) 
 
     Example: quaestor load-balancer -c conf
     """
-    return _launch_and_report_errors(read_load_balancer, config_directory, LogFormat(log_format), detach=detach)
+    return _launch_and_report_errors(read_load_balancer_config, config_directory, LogFormat(log_format), detach=detach)

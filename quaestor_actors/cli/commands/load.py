@@ -12,17 +12,19 @@ from quaestor_actors.cli.server_options import add_server_options, normalize_add
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_output_options
 from quaestor_actors.core.balancing.load import LoadReport, parse_load_report
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.operations.queries.server_access import ConnectionOptions
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, OutputListing, TableTier
+from quaestor_actors.operations.queries.server_access import GrpcConnectionOptions
+from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, OutputListing, TableDetailLevel
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.listings import LoadDocument, ServiceLoadDocument
     from quaestor_actors.rpc.load_reporting_pb2 import LoadReportResponse
 
-GRPC_SERVICE = "Quaestor.LoadReporting.LoadReportingGrpc"
+LOAD_REPORTING_GRPC_SERVICE = "Quaestor.LoadReporting.LoadReportingGrpc"
 TICKS_PER_MICROSECOND = 10
-_FIRST_TICK = datetime(1, 1, 1, tzinfo=UTC)
-_LAST_TICK = (datetime.max.replace(tzinfo=UTC) - _FIRST_TICK) // timedelta(microseconds=1) * TICKS_PER_MICROSECOND
+_DOTNET_EPOCH = datetime(1, 1, 1, tzinfo=UTC)
+_MAX_TIMESTAMP_TICKS = (
+    (datetime.max.replace(tzinfo=UTC) - _DOTNET_EPOCH) // timedelta(microseconds=1) * TICKS_PER_MICROSECOND
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,9 +50,11 @@ class ServiceLoadRow:
     def changed_at(self) -> str | None:
         """The time at which the load report last changed, as ISO 8601, or None if never or unknown."""
         ticks = self.report.timestamp_ticks
-        if not 0 < ticks <= _LAST_TICK:
+        if not 0 < ticks <= _MAX_TIMESTAMP_TICKS:
             return None
-        return (_FIRST_TICK + timedelta(microseconds=ticks // TICKS_PER_MICROSECOND)).isoformat(timespec="milliseconds")
+        return (_DOTNET_EPOCH + timedelta(microseconds=ticks // TICKS_PER_MICROSECOND)).isoformat(
+            timespec="milliseconds"
+        )
 
 
 def _format_decimal(value: float | None) -> str:
@@ -63,23 +67,32 @@ def _format_percent(value: float | None) -> str:
 
 _COLUMNS: tuple[Column[ServiceLoadRow], ...] = (
     Column(title="SERVICE", text=lambda one: one.service),
-    Column(title="ADDRESS", text=lambda one: one.address, tier=TableTier.CONDENSED),
-    Column(title="SCOPE", text=lambda one: one.scope or "-", exact_text=lambda one: one.scope, tier=TableTier.WIDE),
+    Column(title="ADDRESS", text=lambda one: one.address, min_detail_level=TableDetailLevel.CONDENSED),
+    Column(
+        title="SCOPE",
+        text=lambda one: one.scope or "-",
+        tsv_text=lambda one: one.scope,
+        min_detail_level=TableDetailLevel.WIDE,
+    ),
     Column(title="LOAD", text=lambda one: _format_decimal(one.load)),
     Column(title="REQUESTS", text=lambda one: str(one.report.current_requests)),
     Column(title="CAPACITY", text=lambda one: str(one.report.request_capacity)),
-    Column(title="RATE", text=lambda one: _format_decimal(one.report.known_load_rate), tier=TableTier.FULL),
+    Column(
+        title="RATE",
+        text=lambda one: _format_decimal(one.report.known_load_rate),
+        min_detail_level=TableDetailLevel.FULL,
+    ),
     Column(
         title="HOST-CPU",
         text=lambda one: _format_percent(100 * one.report.server_utilization),
-        tier=TableTier.CONDENSED,
+        min_detail_level=TableDetailLevel.CONDENSED,
     ),
     Column(
         title="HOST-MEMORY",
         text=lambda one: _format_percent(one.report.server_memory_usage_percent),
-        tier=TableTier.CONDENSED,
+        min_detail_level=TableDetailLevel.CONDENSED,
     ),
-    Column(title="CHANGED", text=lambda one: one.changed_at or "-", tier=TableTier.WIDE),
+    Column(title="CHANGED", text=lambda one: one.changed_at or "-", min_detail_level=TableDetailLevel.WIDE),
 )
 
 
@@ -112,7 +125,7 @@ def _build_load_document(load: ServiceLoadRow) -> ServiceLoadDocument:
 @click.option("--scope", default="", metavar="NAME", help="Scope of the service. Default: none.")
 @add_server_options
 @add_output_options
-def load(address: str, service: str, scope: str, access: ConnectionOptions, output: OutputOptions) -> None:
+def load(address: str, service: str, scope: str, access: GrpcConnectionOptions, output: OutputOptions) -> None:
     """Ask the server at ADDRESS (HOST:PORT) how busy SERVICE is.
 
     The balancer ranks services by LOAD. LOAD is the rate that the service reports. If it reports none, LOAD is its
@@ -123,7 +136,7 @@ def load(address: str, service: str, scope: str, access: ConnectionOptions, outp
     output.show(lambda: build_load_listing(fetch_load(address, service, scope, access)))
 
 
-def fetch_load(address: str, service: str, scope: str, access: ConnectionOptions) -> ServiceLoadRow:
+def fetch_load(address: str, service: str, scope: str, access: GrpcConnectionOptions) -> ServiceLoadRow:
     """Return the load of a service, as its server reports it.
 
     Raises:
@@ -148,7 +161,7 @@ def fetch_load(address: str, service: str, scope: str, access: ConnectionOptions
                     f'the server at {address} does not report the load of the service "{service}"; is its name right?'
                 ) from error
             raise OperationError(
-                explain_rpc_error(error, address=address, access=access, service=GRPC_SERVICE)
+                explain_rpc_error(error, address=address, access=access, service=LOAD_REPORTING_GRPC_SERVICE)
             ) from error
     return ServiceLoadRow(address=address, service=service, scope=scope, report=_parse_load_report(response))
 

@@ -17,8 +17,8 @@ from quaestor_actors.operations.periods import Period
 from quaestor_actors.operations.queries.host_records import HostRecords
 from quaestor_actors.operations.queries.output_of_hosts import (
     DEFAULT_LINE_COUNT,
-    UNSELECTED_LINE_COUNT,
-    ClusterOutputReader,
+    LINE_COUNT_WITHOUT_SELECTOR,
+    AllHostsOutputReader,
     OutputLines,
     choose_default_line_count,
     encode_json_lines,
@@ -29,7 +29,12 @@ from quaestor_actors.operations.queries.records import (
     open_host_records_by_name,
 )
 from quaestor_actors.operations.remarks import emit_remark
-from quaestor_actors.operations.views.text import NO_VALUE, format_clock_time, format_timestamp, sanitize_for_terminal
+from quaestor_actors.operations.views.text import (
+    MISSING_VALUE_TEXT,
+    format_clock_time,
+    format_timestamp,
+    sanitize_for_terminal,
+)
 
 _WRITE_BUFFER_BYTES = 65536
 """The number of bytes collected for one write. A write for each line would take most of the time."""
@@ -46,7 +51,7 @@ _WRITE_BUFFER_BYTES = 65536
     type=click.IntRange(min=0),
     metavar="N",
     help=f"Show only the last N lines of each member. Default: {DEFAULT_LINE_COUNT}, "
-    f"or {UNSELECTED_LINE_COUNT} without SELECTOR, or all with --since or --until.",
+    f"or {LINE_COUNT_WITHOUT_SELECTOR} without SELECTOR, or all with --since or --until.",
 )
 @click.option("--all", "is_all", is_flag=True, help="Show all stored lines.")
 @add_period_options
@@ -97,18 +102,18 @@ def logs(
     if name is None and (choice := describe_cluster_choice(directory)):
         emit_remark(choice)
     try:
-        output = ClusterOutputReader(
+        output = AllHostsOutputReader(
             directory, open_host_records_by_name(directory.name), selectors, count=count, period=period
         )
     except NotRunningError as error:
         emit_remark(f"this is the output of this host alone ({error})")
-        output = ClusterOutputReader(directory, HostRecords(), selectors, count=count, period=period)
+        output = AllHostsOutputReader(directory, HostRecords(), selectors, count=count, period=period)
     writer = LogLineWriter(output.members, is_json=form == "json", has_times=has_times)
-    writer.write(output.read_newest(has_times=writer.needs_times, is_following=is_followed))
+    writer.write(output.read_newest_lines(has_times=writer.needs_times, is_following=is_followed))
     while is_followed:
         if not output.members_with_backlog:
             time.sleep(output.poll_interval_s)
-        for lines in output.read_new():
+        for lines in output.read_new_lines():
             writer.write([lines])
 
 
@@ -158,5 +163,5 @@ class LogLineWriter:
 
     def _format_time(self, at: float | None) -> str:
         if at is None:
-            return f"{NO_VALUE:8}" if self._is_for_terminal else NO_VALUE
+            return f"{MISSING_VALUE_TEXT:8}" if self._is_for_terminal else MISSING_VALUE_TEXT
         return format_clock_time(at) if self._is_for_terminal else format_timestamp(at)

@@ -23,11 +23,11 @@ from quaestor_actors.core.spec import ClusterSpec, ReceiverSpec
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.configuration import (
     ConfigurationReader,
-    read_cluster_or_balancer,
-    read_like_launcher,
+    read_cluster_or_balancer_config,
+    read_with_launcher_environment,
 )
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TableTier
-from quaestor_actors.operations.views.text import NO_VALUE
+from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TableDetailLevel
+from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.listings import NotifyDocument
@@ -44,7 +44,7 @@ class NotifyRow:
     """The open incidents that the receiver has been notified of."""
     unsent_count: int
     """The number of messages that wait to be sent to the receiver."""
-    problem: str
+    delivery_error: str
     """The error of the last failed attempt to send a waiting message, or an empty string if none failed."""
     test_outcome: DeliveryOutcome | None
     """The outcome of the test message, or None if none was sent."""
@@ -52,33 +52,35 @@ class NotifyRow:
     @property
     def problem_text(self) -> str:
         """The delivery problem to display: that of the test message, or else of the last undelivered message."""
-        return self.problem if self.test_outcome is None else self.test_outcome.problem or self.test_outcome.remark
+        return (
+            self.delivery_error if self.test_outcome is None else self.test_outcome.problem or self.test_outcome.remark
+        )
 
 
-def _has_failed(one: NotifyRow) -> bool:
+def _has_test_message_failed(one: NotifyRow) -> bool:
     return one.test_outcome is not None and bool(one.test_outcome.problem)
 
 
 _COLUMNS: tuple[Column[NotifyRow], ...] = (
     Column(title="RECEIVER", text=lambda one: one.name),
-    Column(title="BY", text=lambda one: one.channel, tier=TableTier.CONDENSED),
+    Column(title="BY", text=lambda one: one.channel, min_detail_level=TableDetailLevel.CONDENSED),
     Column(
         title="TRIAL",
-        text=lambda one: "failed" if _has_failed(one) else "arrived",
-        colour=lambda one: Colour.RED if _has_failed(one) else Colour.GREEN,
-        is_informative=lambda one: one.test_outcome is not None,
+        text=lambda one: "failed" if _has_test_message_failed(one) else "arrived",
+        colour=lambda one: Colour.RED if _has_test_message_failed(one) else Colour.GREEN,
+        has_content_to_show=lambda one: one.test_outcome is not None,
     ),
     Column(title="UNSENT", text=lambda one: str(one.unsent_count)),
     Column(
         title="OPEN INCIDENTS",
-        text=lambda one: format_member_list(one.incidents) if one.incidents else NO_VALUE,
-        tier=TableTier.CONDENSED,
+        text=lambda one: format_member_list(one.incidents) if one.incidents else MISSING_VALUE_TEXT,
+        min_detail_level=TableDetailLevel.CONDENSED,
     ),
     Column(
         title="PROBLEM",
-        text=lambda one: one.problem_text or NO_VALUE,
-        is_flexible=True,
-        is_informative=lambda one: bool(one.problem_text),
+        text=lambda one: one.problem_text or MISSING_VALUE_TEXT,
+        has_flexible_width=True,
+        has_content_to_show=lambda one: bool(one.problem_text),
     ),
 )
 
@@ -97,17 +99,19 @@ def notify(config_directory: Path | None, host: str | None, output: OutputOption
     Example: quaestor notify --test
     """
     listing = output.show(lambda: _inspect_receivers(config_directory, host, is_test=is_test))
-    return ExitCode.FAILED if any(map(_has_failed, listing.rows)) else ExitCode.OK
+    return ExitCode.FAILED if any(map(_has_test_message_failed, listing.rows)) else ExitCode.OK
 
 
 def _inspect_receivers(directory: Path | None, host: str | None, *, is_test: bool) -> OutputListing[NotifyRow]:
     spec = (
-        ConfigurationReader(partial(read_like_launcher, partial(read_cluster_or_balancer, host=host)), directory)
+        ConfigurationReader(
+            partial(read_with_launcher_environment, partial(read_cluster_or_balancer_config, host=host)), directory
+        )
         .wait_for_result(allow_missing=True)
         .spec
     )
     logs = runtime_directory.find_log_directory(
-        os.environ, runtime_directory.find_base_directory(os.environ) / spec.name
+        os.environ, runtime_directory.find_runtime_base_directory(os.environ) / spec.name
     )
     known = alert_file.load_alerts(logs)
     trials = dict(_send_test_messages(spec)) if is_test else {}
@@ -123,7 +127,7 @@ def _build_row(
         channel=_get_channel(receiver),
         incidents=tuple(each for one in known.incidents.get(receiver.name, ()) for each in one.subjects),
         unsent_count=len(pending),
-        problem=next((each.problem for each in reversed(pending) if each.problem), ""),
+        delivery_error=next((each.last_error for each in reversed(pending) if each.last_error), ""),
         test_outcome=test_outcome,
     )
 
@@ -137,12 +141,12 @@ def _get_channel(receiver: ReceiverSpec) -> str:
 def _send_test_messages(spec: ClusterSpec) -> Iterator[tuple[str, DeliveryOutcome]]:
     """Send a test message to all receivers at once, and yield each receiver's name and outcome."""
     # Only a test needs these modules.
-    from quaestor_actors.adapters.alerts.sender_process import ATTEMPT_TIMEOUT_S, DeliveryAttempt
+    from quaestor_actors.adapters.alerts.sender_process import DELIVERY_ATTEMPT_TIMEOUT_S, DeliveryAttempt
     from quaestor_actors.core.alerts.message import build_test_message
 
     message = build_test_message(cluster=spec.name, host=spec.host or platform.node(), at=time.time())
     begun = {receiver.name: DeliveryAttempt(receiver, message) for receiver in spec.notify}
-    deadline = time.monotonic() + ATTEMPT_TIMEOUT_S
+    deadline = time.monotonic() + DELIVERY_ATTEMPT_TIMEOUT_S
     for name, sending in begun.items():
         select.select([sending.pidfd], [], [], max(0.0, deadline - time.monotonic()))
         yield name, sending.finish()
@@ -157,7 +161,7 @@ def build_notify_listing(rows: list[NotifyRow]) -> OutputListing[NotifyRow]:
                 "name": one.name,
                 "by": one.channel,
                 "unsent": one.unsent_count,
-                "problem": one.problem,
+                "problem": one.delivery_error,
                 "incidents": list(one.incidents),
                 "trial": None
                 if one.test_outcome is None

@@ -13,7 +13,7 @@ from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.peers import HandOverTimeoutError
 from quaestor_actors.operations.queries.peers import hand_over_leadership as ask_hand_over
-from quaestor_actors.operations.reports.peers import NO_MEMBER_REMARK, fetch_peers_listing
+from quaestor_actors.operations.reports.peers import NO_GROUP_JOINED_REMARK, fetch_peers_listing
 from quaestor_actors.operations.views.listing import OutputFormat, OutputListing
 from quaestor_actors.operations.views.peers import PeerRow
 from quaestor_actors.operations.views.problems import wrap_text
@@ -38,7 +38,7 @@ def hand_over(group: str, member: str | None) -> None:
         click.echo(f"quaestor: {error}", err=True)
         raise click.exceptions.Exit(ExitCode.TIMED_OUT) from error
     if leader is None:
-        raise NotRunningError(f"{NO_MEMBER_REMARK}: run this on a machine with a member of {group}")
+        raise NotRunningError(f"{NO_GROUP_JOINED_REMARK}: run this on a machine with a member of {group}")
     click.echo(f"{leader} leads {group}")
 
 
@@ -78,15 +78,15 @@ def peers(group: str | None, output: OutputOptions) -> None:
 
     Example: quaestor peers shop
     """
-    output.show(lambda: _wrap_head_lines(fetch_peers_listing(group), output))
+    output.show(lambda: _wrap_header_lines(fetch_peers_listing(group), output))
 
 
-def _wrap_head_lines(listing: OutputListing[PeerRow], output: OutputOptions) -> OutputListing[PeerRow]:
+def _wrap_header_lines(listing: OutputListing[PeerRow], output: OutputOptions) -> OutputListing[PeerRow]:
     """Return the listing with its header lines wrapped to the terminal's width instead of truncated.
 
     The ends of these lines say what to do.
     """
-    width = None if output.form is OutputFormat.WIDE else output.measure_screen().width
+    width = None if output.output_format is OutputFormat.WIDE else output.measure_screen().width
     return replace(
         listing, header_lines=tuple(line for text in listing.header_lines for line in wrap_text(text, width))
     )

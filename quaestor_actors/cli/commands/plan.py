@@ -11,18 +11,24 @@ import click
 
 from quaestor_actors.actors.messages.operator import PlanReply, PlanRequest
 from quaestor_actors.cli.commands.apply import build_rollout
-from quaestor_actors.cli.options import carry_option, cluster_option, config_option, host_option, hosts_option
+from quaestor_actors.cli.options import (
+    cluster_option,
+    config_option,
+    copy_config_to_hosts_option,
+    host_option,
+    hosts_option,
+)
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_output_options
 from quaestor_actors.core.changes.plan import PlanAction
 from quaestor_actors.errors import ConflictError
 from quaestor_actors.operations.actions.host_rollout import fetch_plans
 from quaestor_actors.operations.queries.configuration import (
     ConfigurationReader,
-    read_cluster_or_balancer,
-    read_like_launcher,
+    read_cluster_or_balancer_config,
+    read_with_launcher_environment,
 )
 from quaestor_actors.operations.queries.hosts import ask_root, fetch_local_status, find_running_cluster
-from quaestor_actors.operations.views.changes import format_change_lines
+from quaestor_actors.operations.views.changes import format_config_change_lines
 from quaestor_actors.operations.views.listing import OutputListing
 from quaestor_actors.operations.views.plan import build_host_plans_listing, build_plan_listing, list_unfinished_actions
 
@@ -31,7 +37,7 @@ from quaestor_actors.operations.views.plan import build_host_plans_listing, buil
 @config_option
 @host_option
 @hosts_option
-@carry_option
+@copy_config_to_hosts_option
 @cluster_option
 @add_output_options
 def plan(
@@ -64,7 +70,9 @@ def plan(
                 fetch_plans(rollout), cluster=directory.name, width=output.measure_screen().width
             )
             return replace(found, remarks=(*(f"left out: {each}" for each in rollout.skipped_hosts), *found.remarks))
-        read = partial(read_like_launcher, partial(read_cluster_or_balancer, host=host), cluster=name)
+        read = partial(
+            read_with_launcher_environment, partial(read_cluster_or_balancer_config, host=host), cluster=name
+        )
         reading = ConfigurationReader(read, config_directory).wait_for_result(allow_missing=True)
         directory = find_running_cluster(reading.spec.name if name is None else name)
         reply = ask_root(directory, lambda request_id: PlanRequest(request_id=request_id, spec=reading.spec), PlanReply)
@@ -75,7 +83,7 @@ def plan(
             reply.plan,
             cluster=directory.name,
             file=str(reading.watched_files[0]),
-            remarks=(*reading.remarks, *format_change_lines(tree.change, tree.agents, time.time())),
+            remarks=(*reading.remarks, *format_config_change_lines(tree.change, tree.agents, time.time())),
             unfinished_actions=list_unfinished_actions(tree),
             width=output.measure_screen().width,
         )

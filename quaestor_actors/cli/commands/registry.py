@@ -18,38 +18,38 @@ from quaestor_actors.core.location import ClientTls, Location
 from quaestor_actors.core.registry import location_key
 from quaestor_actors.core.spec import ClusterSpec, StoreSpec
 from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError
-from quaestor_actors.operations.queries.configuration import ConfigurationReader, read_cluster_or_balancer
+from quaestor_actors.operations.queries.configuration import ConfigurationReader, read_cluster_or_balancer_config
 from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.operations.queries.registry import fetch_registry_contents, fetch_registry_state
 from quaestor_actors.operations.queries.registry_store import (
     RemovalTarget,
-    build_key_target,
-    build_location_target,
-    find_entries,
+    build_removal_target_for_key,
+    build_removal_target_for_location,
+    find_entries_to_remove,
     query_first_available_store,
-    read_contents,
-    read_owners,
+    read_lease_owners,
+    read_registry_contents,
     remove_entry,
 )
-from quaestor_actors.operations.queries.registry_watch import StoreWatch, watch_cluster
+from quaestor_actors.operations.queries.registry_watch import EtcdRegistryWatcher, watch_cluster_registry
 from quaestor_actors.operations.queries.service_health import (
     check_services_health,
-    collect_service_tls,
+    collect_tls_by_service,
     read_cluster_service_tls,
 )
 from quaestor_actors.operations.views.listing import OutputFormat, OutputListing
 from quaestor_actors.operations.views.registry import (
-    EntryChange,
     RegistryContents,
+    RegistryEntryChange,
     RegistryRow,
     build_registry_listing,
-    format_change,
-    format_change_as_json,
+    format_registry_change,
+    format_registry_change_as_json,
 )
-from quaestor_actors.operations.views.status import IN_MEMORY_STORE, list_registry_warnings
+from quaestor_actors.operations.views.status import IN_MEMORY_STORE_NAME, list_registry_warnings
 from quaestor_actors.operations.views.text import escape_unprintable
 
-store_option = click.option(
+etcd_config_dir_option = click.option(
     "-c",
     "--configDir",
     "--config-dir",
@@ -90,7 +90,7 @@ def _find_source_and_spec(config_directory: Path | None, name: str | None) -> tu
             raise NotRunningError(f"{error}, or name the directory of a configuration with an etcd: -c DIR") from error
     if name is not None:
         raise click.UsageError("-c names an etcd, --cluster a running cluster: give only one of them")
-    spec = ConfigurationReader(read_cluster_or_balancer, config_directory).wait_for_result().spec
+    spec = ConfigurationReader(read_cluster_or_balancer_config, config_directory).wait_for_result().spec
     return spec.stores or find_running_cluster(spec.name), spec
 
 
@@ -107,7 +107,7 @@ def registry() -> None:
 
 
 @registry.command("list", short_help="Show the registered services.")
-@store_option
+@etcd_config_dir_option
 @cluster_option
 @add_output_options
 def list_(config_directory: Path | None, name: str | None, output: OutputOptions) -> None:
@@ -128,7 +128,7 @@ class _RegistryLister:
     def __init__(self, source: RegistrySource, spec: ClusterSpec | None) -> None:
         """Store the registry's source, and the TLS settings of the configuration if one was named."""
         self._source = source
-        self._tls = None if spec is None else collect_service_tls(spec)
+        self._tls = None if spec is None else collect_tls_by_service(spec)
 
     def build_listing(self) -> OutputListing[RegistryRow]:
         """Read the registry, check each service's health, and return the output listing."""
@@ -141,7 +141,7 @@ class _RegistryLister:
             # Only now: reading the configuration forks this process, and gRPC starts threads in it.
             has_tls = any(location.use_tls for location in locations)
             self._tls = _read_tls_or_warn(source) if has_tls and isinstance(source, Path) else {}
-        remarks = _describe_source(source) if isinstance(source, Path) else ()
+        remarks = _describe_registry_source(source) if isinstance(source, Path) else ()
         return build_registry_listing(contents, check_services_health(locations, self._tls), extra_remarks=remarks)
 
 
@@ -155,13 +155,13 @@ def _read_tls_or_warn(directory: Path) -> dict[str, ClientTls]:
 
 
 async def _read_store_contents(specs: tuple[StoreSpec, ...]) -> RegistryContents:
-    async with query_first_available_store(specs, read_contents) as (_, contents):
+    async with query_first_available_store(specs, read_registry_contents) as (_, contents):
         return contents
 
 
-def _describe_source(directory: Path) -> tuple[str, ...]:
+def _describe_registry_source(directory: Path) -> tuple[str, ...]:
     registry_view = fetch_registry_state(directory)
-    if registry_view is None or registry_view.store == IN_MEMORY_STORE:
+    if registry_view is None or registry_view.store == IN_MEMORY_STORE_NAME:
         return ()
     return (
         *list_registry_warnings(registry_view, time.time()),
@@ -170,7 +170,7 @@ def _describe_source(directory: Path) -> tuple[str, ...]:
 
 
 @registry.command(short_help="Show the registered services, and every change.")
-@store_option
+@etcd_config_dir_option
 @cluster_option
 @click.option(
     "-o",
@@ -190,20 +190,22 @@ def watch(config_directory: Path | None, name: str | None, form: OutputFormat) -
     Example: quaestor registry watch -c conf
     """
     source = find_registry_source(config_directory, name)
-    line = format_change_as_json if form is OutputFormat.JSON else format_change
+    line = format_registry_change_as_json if form is OutputFormat.JSON else format_registry_change
 
-    def show(changes: Sequence[EntryChange]) -> None:
+    def show(changes: Sequence[RegistryEntryChange]) -> None:
         for change in changes:
             click.echo(line(change, datetime.now().astimezone()))
 
     if isinstance(source, Path):
-        watch_cluster(lambda: fetch_registry_contents(source), print_changes=show, report=_print_timestamped)
+        watch_cluster_registry(lambda: fetch_registry_contents(source), print_changes=show, report=_print_timestamped)
     asyncio.run(_watch_stores(source, show))
 
 
-async def _watch_stores(specs: tuple[StoreSpec, ...], show: Callable[[Sequence[EntryChange]], None]) -> NoReturn:
-    async with query_first_available_store(specs, read_owners) as (store, owners):
-        await StoreWatch(store, print_changes=show, report=_print_timestamped).run(owners)
+async def _watch_stores(
+    specs: tuple[StoreSpec, ...], show: Callable[[Sequence[RegistryEntryChange]], None]
+) -> NoReturn:
+    async with query_first_available_store(specs, read_lease_owners) as (store, owners):
+        await EtcdRegistryWatcher(store, print_changes=show, report=_print_timestamped).run(owners)
     raise AssertionError("only an error ends a watch")
 
 
@@ -220,7 +222,7 @@ def _print_timestamped(text: str) -> None:
 @click.option(
     "--force", is_flag=True, help="Remove the entry even if its owner still runs. The owner may register it again."
 )
-@store_option
+@etcd_config_dir_option
 @cluster_option
 def remove_(
     *,
@@ -237,7 +239,7 @@ def remove_(
 
     Example: quaestor registry remove Worker 10.0.0.7:5161 -c conf
     """
-    target = _parse_target(what, scope=scope, use_tls=use_tls)
+    target = _parse_removal_target(what, scope=scope, use_tls=use_tls)
     source = find_registry_source(config_directory, name)
     if isinstance(source, Path):
         raise ConflictError(_explain_impossible_removal(source))
@@ -246,13 +248,16 @@ def remove_(
 
 
 async def _remove_from_stores(specs: tuple[StoreSpec, ...], target: RemovalTarget, *, is_forced: bool) -> str:
-    async with query_first_available_store(specs, lambda store: find_entries(store, target)) as (store, found):
+    async with query_first_available_store(specs, lambda store: find_entries_to_remove(store, target)) as (
+        store,
+        found,
+    ):
         return await remove_entry(store, target, found, is_forced=is_forced)
 
 
 def _explain_impossible_removal(directory: Path) -> str:
     registry_view = fetch_registry_state(directory)
-    if registry_view is None or registry_view.store == IN_MEMORY_STORE:
+    if registry_view is None or registry_view.store == IN_MEMORY_STORE_NAME:
         return (
             f"the registry of {directory.name} is in the cluster's own memory, and has only members that serve: to "
             "remove one, stop the member or change the configuration"
@@ -260,14 +265,14 @@ def _explain_impossible_removal(directory: Path) -> str:
     return f"the registry of {directory.name} is in {registry_view.store}: name its configuration directory with -c"
 
 
-def _parse_target(what: tuple[str, ...], *, scope: str | None, use_tls: bool | None) -> RemovalTarget:
+def _parse_removal_target(what: tuple[str, ...], *, scope: str | None, use_tls: bool | None) -> RemovalTarget:
     match what:
         case (key,) if key.startswith(location_key.PREFIX):
             if scope is not None or use_tls is not None:
                 raise click.UsageError("a key needs no --scope, --tls or --no-tls")
-            return build_key_target(key)
+            return build_removal_target_for_key(key)
         case (service, address):
-            return build_location_target(_parse_location(service, address, scope or ""), use_tls=use_tls)
+            return build_removal_target_for_location(_parse_location(service, address, scope or ""), use_tls=use_tls)
         case _:
             raise click.UsageError(f"name SERVICE and HOST:PORT, or a key that begins with {location_key.PREFIX}")
 

@@ -14,7 +14,7 @@ from quaestor_actors.operations.actions.host_rollout import begin_host_rollout
 from quaestor_actors.operations.queries.history import (
     list_changed_files,
     load_cluster_history,
-    require_entry,
+    require_history_entry,
     require_previous_good_entry,
 )
 from quaestor_actors.operations.queries.hosts import find_running_cluster
@@ -48,7 +48,7 @@ def rollback(
         run_rollout(begin_host_rollout(directory, hosts, request), options)
         return
     _, past = load_cluster_history(directory.name)
-    entry = require_previous_good_entry(past) if number is None else require_entry(past, number)
+    entry = require_previous_good_entry(past) if number is None else require_history_entry(past, number)
     click.echo(f"configuration {entry.number}, {entry.how} by {entry.by}", err=True)
     for link, release in entry.configuration.links.items():
         if not paths.is_directory(release):

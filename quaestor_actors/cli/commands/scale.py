@@ -9,11 +9,11 @@ import click
 from quaestor_actors.cli.commands.control import add_wait_options
 from quaestor_actors.cli.options import cluster_option
 from quaestor_actors.cli.shell_completion import complete_agent_names
-from quaestor_actors.cli.terminal.following import DEFAULT_TIMEOUT_S, wait_for_change
+from quaestor_actors.cli.terminal.following import DEFAULT_WAIT_TIMEOUT_S, wait_for_change
 from quaestor_actors.core.hosts.selector import qualify_with_host
 from quaestor_actors.core.states import (
     DisplayState,
-    PlanVerb,
+    PlanActionKind,
 )
 from quaestor_actors.operations.actions.scaling import scale_agent
 from quaestor_actors.operations.advice import format_advised_command
@@ -70,16 +70,16 @@ def scale(agent: str, count: int, name: str | None, *, no_wait: bool, timeout_s:
         for action in scaled.actions:
             click.echo(f"{action.verb} {qualify_with_host(action.subject, scaled.host)}: requested")
         return
-    limit_s = DEFAULT_TIMEOUT_S if timeout_s is None else timeout_s
+    limit_s = DEFAULT_WAIT_TIMEOUT_S if timeout_s is None else timeout_s
     title = f"scale {scaled.agent} {count}"
-    wait_for_change(RequestedChange(title=title, goals=scaled.goals), directory.name, limit_s, print_change)
+    wait_for_change(RequestedChange(title=title, goals=scaled.goals), directory.name, limit_s, print_member_change)
 
 
-def print_change(state: GoalState) -> None:
+def print_member_change(state: GoalState) -> None:
     """Print the result for one member that the scaling starts, stops or replaces."""
-    verbs = {WantedState.GONE: PlanVerb.STOP, WantedState.RESTARTED: PlanVerb.REPLACE}
+    verbs = {WantedState.GONE: PlanActionKind.STOP, WantedState.RESTARTED: PlanActionKind.REPLACE}
     is_gone = state.state == DisplayState.NOT_THERE
-    verb = PlanVerb.STOP if is_gone else verbs.get(state.goal.outcome, PlanVerb.START)
+    verb = PlanActionKind.STOP if is_gone else verbs.get(state.goal.outcome, PlanActionKind.START)
     click.echo(f"{verb} {state.goal.name}: {DisplayState.GONE if is_gone else format_state(state.state)}")
 
 

@@ -16,7 +16,7 @@ from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.operations.queries.loads import fetch_status_with_loads
 from quaestor_actors.operations.queries.peers import fetch_groups
-from quaestor_actors.operations.queries.selection import restrict_status
+from quaestor_actors.operations.queries.selection import restrict_status_to_selectors
 from quaestor_actors.operations.reports.status import fetch_status_listing
 from quaestor_actors.operations.views.listing import OutputFormat, OutputListing
 from quaestor_actors.operations.views.problems import format_problem_lines, wrap_text
@@ -47,7 +47,7 @@ def status(selectors: tuple[str, ...], name: str | None, output: OutputOptions) 
 def _build_status_output(name: str | None, selectors: tuple[str, ...], output: OutputOptions) -> OutputListing[Any]:
     try:
         directory = find_running_cluster(name)
-        snapshot = restrict_status(fetch_status_with_loads(directory), selectors)
+        snapshot = restrict_status_to_selectors(fetch_status_with_loads(directory), selectors)
     except NotRunningError as error:
         if name is None and (names := _list_group_names()):
             hint = f"services here are in groups ({', '.join(names)}), which `quaestor peers` shows"
@@ -59,7 +59,7 @@ def _build_status_output(name: str | None, selectors: tuple[str, ...], output: O
             raise NotRunningError(f"{error}. {ending}; {format_advised_command('events')} shows more") from error
         raise
     listing = fetch_status_listing(
-        directory, snapshot, width=None if output.form is OutputFormat.WIDE else output.measure_screen().width
+        directory, snapshot, width=None if output.output_format is OutputFormat.WIDE else output.measure_screen().width
     )
     # Programs that read the list expect the list alone, and each of its lines whole.
     return _fit_to_terminal(listing, snapshot, output) if output.measure_screen().width else listing
@@ -68,13 +68,13 @@ def _build_status_output(name: str | None, selectors: tuple[str, ...], output: O
 def _fit_to_terminal(listing: OutputListing[Any], snapshot: ClusterStatus, output: OutputOptions) -> OutputListing[Any]:
     """Return the listing with its header wrapped, and with advice on failing members below it."""
     screen = output.measure_screen()
-    width = None if output.form is OutputFormat.WIDE else screen.width
+    width = None if output.output_format is OutputFormat.WIDE else screen.width
     head = tuple(line for text in listing.header_lines for line in wrap_text(text, width))
     below = format_problem_lines(list_problems(snapshot), width)
     # A terminal shows only the end of a long list. Above the members are an empty line and the column titles, and the
     # prompt follows.
     lines = len(head) + 2 + len(listing.rows) + len(below) + 1
-    is_long = not output.is_watched and lines > (screen.height or 0)
+    is_long = not output.is_watch_mode and lines > (screen.height or 0)
     recent_failures = format_recent_failures(snapshot)
     repeated = ("", *head, *(wrap_text(recent_failures, width) if recent_failures else ())) if is_long else ()
     return replace(listing, header_lines=head, remarks=(*below, *repeated))

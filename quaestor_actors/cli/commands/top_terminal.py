@@ -13,13 +13,13 @@ import click
 
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.cli.terminal.background import BackgroundRunner
-from quaestor_actors.cli.terminal.following import DEFAULT_TIMEOUT_S
+from quaestor_actors.cli.terminal.following import DEFAULT_WAIT_TIMEOUT_S
 from quaestor_actors.cli.terminal.keyboard import Keyboard
 from quaestor_actors.cli.terminal.output_options import OutputOptions
 from quaestor_actors.cli.terminal.screen import Canvas
 from quaestor_actors.cli.terminal.top_screen import (
     KeyEffect,
-    Page,
+    TopPage,
     TopState,
     Viewport,
     compute_members_page_size,
@@ -45,21 +45,21 @@ from quaestor_actors.operations.queries.hosts import (
     find_running_cluster,
     index_hosts_by_name,
 )
-from quaestor_actors.operations.queries.loads import add_loads
+from quaestor_actors.operations.queries.loads import add_member_loads
 from quaestor_actors.operations.queries.measurements import UsageSampler
 from quaestor_actors.operations.queries.member_log import INITIAL_LINE_COUNT, MemberLogReader
-from quaestor_actors.operations.queries.selection import restrict_status
+from quaestor_actors.operations.queries.selection import restrict_status_to_selectors
 from quaestor_actors.operations.views.listing import OutputFormat, render_listing
 from quaestor_actors.operations.views.status import ClusterStatus
 from quaestor_actors.operations.views.text import (
     ELLIPSIS,
-    NO_VALUE,
+    MISSING_VALUE_TEXT,
     format_clock_time,
     format_state,
     sanitize_for_terminal,
 )
 from quaestor_actors.operations.views.top import TopMeasurements, TopRow, build_top_listing
-from quaestor_actors.operations.waiting.goals import Goal, GoalProgress, build_goals, check_goals
+from quaestor_actors.operations.waiting.goals import GoalProgress, MemberGoal, build_goals, check_goals
 
 FAST_POLL_INTERVAL_S = 0.5
 """The short poll interval in seconds, used where the screen must update quickly.
@@ -77,13 +77,13 @@ class _TextPage:
     """A page of text about a member, such as its log, that is refreshed periodically."""
 
     title: str
-    read: Callable[[], list[str]]
+    read_lines: Callable[[], list[str]]
     """The function that reads the page's lines, which is called in the background."""
     appends_lines: bool
     """Whether newly read lines are appended to the page instead of replacing its lines."""
-    period_s: float
+    refresh_interval_s: float
     lines: list[str] = field(default_factory=list)
-    dropped_lines: int = 0
+    dropped_line_count: int = 0
     """The number of old lines that were dropped from the start of `lines`."""
     last_error: str = ""
     next_read_at: float = 0.0
@@ -110,16 +110,16 @@ class TopTerminal:
         self._output = output
         self._interval_s = every_s
         self._cluster = find_running_cluster(name).name
-        self._measurements = UsageSampler()
+        self._usage_sampler = UsageSampler()
         self._keyboard = Keyboard()
         self._state = TopState(has_keyboard=self._keyboard.is_terminal)
         self._text_page: _TextPage | None = None
         self._command_label = ""
         """The last command and the member it was sent to, as text for the status message."""
-        self._goals: tuple[Goal, ...] = ()
+        self._command_goals: tuple[MemberGoal, ...] = ()
         """The member states that the last command should lead to.
 
-        They are kept until they are reached or `DEFAULT_TIMEOUT_S` has passed.
+        They are kept until they are reached or `DEFAULT_WAIT_TIMEOUT_S` has passed.
         """
         self._command_sent_at = 0.0
         self._last_error = ""
@@ -127,7 +127,7 @@ class TopTerminal:
         """The start time of the poll that is in progress, or None if there is none."""
         self._next_poll_at = 0.0
         self._on_poll_result(self._fetch_status())
-        self._background = BackgroundRunner(self._keyboard.wake)
+        self._background_runner = BackgroundRunner(self._keyboard.wake)
 
     def run(self) -> NoReturn:
         """Show the members until q or Ctrl+C."""
@@ -135,9 +135,9 @@ class TopTerminal:
             while True:
                 wait_s = self._start_due_polls()
                 self._draw(canvas)
-                for key in self._keyboard.wait(wait_s):
+                for key in self._keyboard.wait_for_keys(wait_s):
                     self._handle_key(key)
-                self._background.deliver_results()
+                self._background_runner.deliver_results()
         raise AssertionError("only a key or a signal ends the loop")
 
     # Polling the members
@@ -154,14 +154,14 @@ class TopTerminal:
         except NotRunningError as error:
             status = fall_back_to_local_status(directory, error)
             problems = (f"this host alone answers, without the others: {error}",)
-        status = add_loads(directory, restrict_status(status, self._selectors))
-        return status, replace(self._measurements.measure(status), errors=problems)
+        status = add_member_loads(directory, restrict_status_to_selectors(status, self._selectors))
+        return status, replace(self._usage_sampler.measure(status), errors=problems)
 
     def _on_poll_result(self, answer: tuple[ClusterStatus, TopMeasurements] | QuaestorError) -> None:
         """Show the result of a poll, and schedule the next poll."""
         now = time.monotonic()
         # CPU use is known only from the second poll on.
-        is_soon = bool(self._goals) or not self._next_poll_at
+        is_soon = bool(self._command_goals) or not self._next_poll_at
         self._next_poll_at, self._poll_started_at = (
             now + (min(FAST_POLL_INTERVAL_S, self._interval_s) if is_soon else self._interval_s),
             None,
@@ -172,22 +172,22 @@ class TopTerminal:
         self._status, self._latest_measurements = answer
         self._last_error = ""
         self._rebuild_listing()
-        if self._goals:
+        if self._command_goals:
             self._show_command_progress()
 
     def _rebuild_listing(self) -> None:
-        self._listing = build_top_listing(self._status, self._latest_measurements, self._state.order)
+        self._listing = build_top_listing(self._status, self._latest_measurements, self._state.sort_order)
 
     def _start_due_polls(self) -> float:
         """Start the polls that are due, and return the seconds until the screen next needs an update."""
         now = time.monotonic()
         if self._poll_started_at is None and now >= self._next_poll_at:
             self._poll_started_at = now
-            self._background.submit(self._fetch_status, self._on_poll_result)
+            self._background_runner.submit(self._fetch_status, self._on_poll_result)
         text = self._text_page
         if text is not None and not text.is_reading and now >= text.next_read_at:
             text.is_reading = True
-            self._background.submit(text.read, partial(self._on_lines_read, text))
+            self._background_runner.submit(text.read_lines, partial(self._on_lines_read, text))
         due = [self._next_poll_at if self._poll_started_at is None else now + SLOW_POLL_THRESHOLD_S]
         if text is not None and not text.is_reading:
             due.append(text.next_read_at)
@@ -202,7 +202,7 @@ class TopTerminal:
             raise click.exceptions.Exit(0)
         if effect is KeyEffect.COMMAND:
             self._send_chosen_command()
-        if self._state.order is not before.order:
+        if self._state.sort_order is not before.sort_order:
             self._rebuild_listing()
         if self._state.page is not before.page:
             self._text_page = self._open_text_page()
@@ -213,7 +213,7 @@ class TopTerminal:
         members = [format_row_name(row) for row in self._listing.rows]
         if self._text_page is None:
             return Viewport(members=members, page_size=compute_members_page_size(height))
-        rows = wrap_text_rows(self._text_page.lines, width, first=self._text_page.dropped_lines)
+        rows = wrap_text_rows(self._text_page.lines, width, first=self._text_page.dropped_line_count)
         return Viewport(members=members, rows=rows, page_size=compute_text_page_size(height))
 
     def _find_selected_row(self) -> TopRow | None:
@@ -225,65 +225,75 @@ class TopTerminal:
         """Send the chosen command to the selected member."""
         row, command = self._find_selected_row(), self._state.pending_command
         self._command_label = f"{command} {self._state.selected_member}"
-        self._goals = ()
+        self._command_goals = ()
         self._state = replace(self._state, pending_command=None)
         if row is None or command is None:
             self._set_status_message("it is gone", is_settled=True)
             return
         self._set_status_message("asking the cluster", is_settled=False)
         give = partial(_send_member_command, self._cluster, command, row.member.member, row.host)
-        self._background.submit(give, partial(self._on_command_reply, self._command_label))
+        self._background_runner.submit(give, partial(self._on_command_reply, self._command_label))
 
-    def _on_command_reply(self, command_label: str, answer: tuple[Goal, ...] | QuaestorError) -> None:
+    def _on_command_reply(self, command_label: str, answer: tuple[MemberGoal, ...] | QuaestorError) -> None:
         if command_label != self._command_label:
             return
         if isinstance(answer, QuaestorError):
             self._set_status_message(str(answer), is_settled=True)
             return
         self._set_status_message("requested", is_settled=False)
-        self._goals, self._command_sent_at = answer, time.monotonic()
+        self._command_goals, self._command_sent_at = answer, time.monotonic()
         self._next_poll_at = 0.0
 
     def _show_command_progress(self) -> None:
         """Show the progress of the last command."""
-        is_late = time.monotonic() > self._command_sent_at + DEFAULT_TIMEOUT_S
-        for state in check_goals(index_hosts_by_name(self._status).values(), self._goals):
+        is_late = time.monotonic() > self._command_sent_at + DEFAULT_WAIT_TIMEOUT_S
+        for state in check_goals(index_hosts_by_name(self._status).values(), self._command_goals):
             has_failed = state.progress is GoalProgress.FAILED or state.state == MemberState.BACKING_OFF
             reason = f": {state.reason}" if has_failed else ""
             is_settled = is_late or state.progress is not GoalProgress.OPEN
             self._set_status_message(f"{format_state(state.state)}{reason}", is_settled=is_settled)
         if self._state.is_message_final:
-            self._goals = ()
+            self._command_goals = ()
 
     def _set_status_message(self, outcome: str, *, is_settled: bool) -> None:
-        self._state = replace(self._state, message=f"{self._command_label}: {outcome}", is_message_final=is_settled)
+        self._state = replace(
+            self._state, status_message=f"{self._command_label}: {outcome}", is_message_final=is_settled
+        )
 
     # Texts about a member
 
     def _open_text_page(self) -> _TextPage | None:
         """Return the log or explanation page that was just opened, or None for any other page."""
         row = self._find_selected_row()
-        if row is None or self._state.page not in {Page.LOG, Page.WHY}:
+        if row is None or self._state.page not in {TopPage.LOG, TopPage.WHY}:
             return None
         name = format_row_name(row)
-        if self._state.page is Page.WHY:
+        if self._state.page is TopPage.WHY:
             why = partial(_explain_member, self._cluster, name, self._output)
-            return _TextPage(title=f"quaestor explain {name}", read=why, appends_lines=False, period_s=self._interval_s)
+            return _TextPage(
+                title=f"quaestor explain {name}",
+                read_lines=why,
+                appends_lines=False,
+                refresh_interval_s=self._interval_s,
+            )
         host = "" if row.host == self._status.own_host else row.host
         log = MemberLogReader(cluster=self._cluster, member=row.member.member, host=host)
         title = f"quaestor logs -f {name}"
         return _TextPage(
-            title=title, read=partial(_read_new_log_lines, log), appends_lines=True, period_s=FAST_POLL_INTERVAL_S
+            title=title,
+            read_lines=partial(_read_new_log_lines, log),
+            appends_lines=True,
+            refresh_interval_s=FAST_POLL_INTERVAL_S,
         )
 
     def _on_lines_read(self, text: _TextPage, answer: list[str] | QuaestorError) -> None:
-        text.is_reading, text.next_read_at = False, time.monotonic() + text.period_s
+        text.is_reading, text.next_read_at = False, time.monotonic() + text.refresh_interval_s
         if isinstance(answer, QuaestorError):
             text.last_error = f": {answer}"
             return
         text.last_error, text.has_been_read = "", True
         lines = [*text.lines, *answer] if text.appends_lines else answer
-        text.dropped_lines += max(0, len(lines) - INITIAL_LINE_COUNT)
+        text.dropped_line_count += max(0, len(lines) - INITIAL_LINE_COUNT)
         text.lines = lines[-INITIAL_LINE_COUNT:]
 
     # The screen
@@ -291,7 +301,7 @@ class TopTerminal:
     def _draw(self, canvas: Canvas) -> None:
         screen = self._output.measure_screen()
         width, height = screen.width or 80, screen.height or 24
-        if self._state.page is Page.HELP:
+        if self._state.page is TopPage.HELP:
             lines = render_help_page(self._state, width=width, height=height)
         elif (text := self._text_page) is not None:
             title = f"{text.title}{text.last_error}"
@@ -307,26 +317,29 @@ class TopTerminal:
                 width=width,
                 height=height,
                 has_colours=screen.has_colours,
-                is_wide=self._output.form is OutputFormat.WIDE,
+                is_wide=self._output.output_format is OutputFormat.WIDE,
             )
         canvas.show(lines, render_final_text=self._render_final_page)
 
     def _render_final_page(self) -> str:
         """Return the text that stays in the terminal after `top` exits."""
         screen = self._output.measure_screen()
-        return render_listing(self._listing, self._output.form, width=screen.width, has_colours=screen.has_colours)
+        return render_listing(
+            self._listing, self._output.output_format, width=screen.width, has_colours=screen.has_colours
+        )
 
     def _format_heading(self) -> str:
         waited_s = 0.0 if self._poll_started_at is None else time.monotonic() - self._poll_started_at
         remark = (
-            self._last_error or f"every {self._interval_s:g} s, sorted by {self._state.order.value} (keys w c m l n)"
+            self._last_error
+            or f"every {self._interval_s:g} s, sorted by {self._state.sort_order.value} (keys w c m l n)"
         )
         if waited_s >= SLOW_POLL_THRESHOLD_S and not self._last_error:
             remark = f"this is the last answer: the cluster has been silent for {waited_s:.0f} s"
         return f"{format_clock_time(self._status.now)}  {remark}"
 
 
-def _send_member_command(cluster: str, command: MemberCommand, member: str, host: str) -> tuple[Goal, ...]:
+def _send_member_command(cluster: str, command: MemberCommand, member: str, host: str) -> tuple[MemberGoal, ...]:
     """Send a command to a member, and return the member states that show when it is complete.
 
     Raises:
@@ -347,7 +360,7 @@ def _send_member_command(cluster: str, command: MemberCommand, member: str, host
 def _read_new_log_lines(log: MemberLogReader) -> list[str]:
     """Return the new lines of a member's log, formatted with their times."""
     return [
-        f"{NO_VALUE if at is None else format_clock_time(at):8} {_format_log_line(text)}"
+        f"{MISSING_VALUE_TEXT if at is None else format_clock_time(at):8} {_format_log_line(text)}"
         for at, text in log.read_new_lines()
     ]
 

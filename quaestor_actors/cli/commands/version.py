@@ -26,7 +26,7 @@ _PACKAGES = (
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Component:
+class VersionedComponent:
     """A component whose version is shown: quaestor, Python, a library or etcd."""
 
     name: str
@@ -34,9 +34,9 @@ class Component:
     """The installed version; None if the component is not installed."""
 
 
-_COLUMNS: tuple[Column[Component], ...] = (
+_COLUMNS: tuple[Column[VersionedComponent], ...] = (
     Column(title="PART", text=lambda one: one.name),
-    Column(title="VERSION", text=lambda one: one.version or "not installed", exact_text=lambda one: one.version or ""),
+    Column(title="VERSION", text=lambda one: one.version or "not installed", tsv_text=lambda one: one.version or ""),
 )
 
 
@@ -51,20 +51,22 @@ def _read_package_version(package: str) -> str | None:
 def _find_etcd_version() -> str | None:
     """Return the version of the etcd that a new cluster or group would get."""
     from quaestor_actors.adapters.etcd.program import select_etcd
-    from quaestor_actors.core.etcd.choice import EtcdData, NoEtcdError, format_version
+    from quaestor_actors.core.etcd.choice import EtcdDataDirectory, NoSuitableEtcdError, format_version
 
     try:
-        program = select_etcd(EtcdData(directory=""), search_path=os.environ.get("PATH", os.defpath))
-    except NoEtcdError:
+        program = select_etcd(EtcdDataDirectory(directory=""), search_path=os.environ.get("PATH", os.defpath))
+    except NoSuitableEtcdError:
         return None
     return format_version(program.version) or "unknown"
 
 
-def build_version_listing() -> OutputListing[Component]:
+def build_version_listing() -> OutputListing[VersionedComponent]:
     """Return the output listing of the versions of quaestor, Python, the libraries and etcd."""
-    first, *others = (Component(name=name, version=_read_package_version(package)) for name, package in _PACKAGES)
-    python = Component(name="python", version=platform.python_version())
-    parts = (first, python, *others, Component(name="etcd", version=_find_etcd_version()))
+    first, *others = (
+        VersionedComponent(name=name, version=_read_package_version(package)) for name, package in _PACKAGES
+    )
+    python = VersionedComponent(name="python", version=platform.python_version())
+    parts = (first, python, *others, VersionedComponent(name="etcd", version=_find_etcd_version()))
     versions = {part.name.replace(" ", "_"): part.version for part in parts}
     document: VersionsDocument = {"schemaVersion": SCHEMA_VERSION, "versions": versions}
     return OutputListing(columns=_COLUMNS, rows=parts, document=document)

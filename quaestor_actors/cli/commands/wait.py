@@ -10,13 +10,13 @@ import click
 
 from quaestor_actors.cli.options import SecondsParamType, cluster_option
 from quaestor_actors.cli.shell_completion import complete_selectors
-from quaestor_actors.cli.terminal.following import DEFAULT_TIMEOUT_S, create_stderr_progress
+from quaestor_actors.cli.terminal.following import DEFAULT_WAIT_TIMEOUT_S, create_stderr_progress
 from quaestor_actors.cli.terminal.progress_line import ProgressReporter
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.hosts import fetch_host_views, find_running_cluster
-from quaestor_actors.operations.queries.selection import no_member
-from quaestor_actors.operations.waiting.goals import Blocker, WantedState, format_blocker_line
+from quaestor_actors.operations.queries.selection import build_unknown_member_error
+from quaestor_actors.operations.waiting.goals import WaitBlocker, WantedState, format_blocker_line
 from quaestor_actors.operations.waiting.polling import POLL_INTERVAL_S
 from quaestor_actors.operations.waiting.waiting import find_wait_blockers, format_timeout_report
 from quaestor_actors.transport.running_clusters import find_orphans_of_cluster
@@ -38,7 +38,7 @@ from quaestor_actors.transport.running_clusters import find_orphans_of_cluster
     "--timeout",
     "timeout_s",
     type=SecondsParamType(min=0, max=86400),
-    default=DEFAULT_TIMEOUT_S,
+    default=DEFAULT_WAIT_TIMEOUT_S,
     show_default=True,
     metavar="S",
     help="Exit with 124 after this many seconds.",
@@ -88,7 +88,7 @@ def _wait_for_members(
                 raise
             if left is not None:
                 return
-            blockers = (Blocker(name="the cluster", state="away", reason=str(error)),)
+            blockers = (WaitBlocker(name="the cluster", state="away", reason=str(error)),)
         if not blockers:
             return
         if left_s <= 0:
@@ -99,7 +99,7 @@ def _wait_for_members(
         time.sleep(min(POLL_INTERVAL_S, left_s))
 
 
-def _poll_blockers(directory: Path, selectors: tuple[str, ...], outcome: WantedState) -> tuple[Blocker, ...]:
+def _poll_blockers(directory: Path, selectors: tuple[str, ...], outcome: WantedState) -> tuple[WaitBlocker, ...]:
     """Return the members and hosts for which the command still waits.
 
     Raises:
@@ -109,5 +109,5 @@ def _poll_blockers(directory: Path, selectors: tuple[str, ...], outcome: WantedS
     hosts = fetch_host_views(directory)
     result = find_wait_blockers(hosts.values(), selectors, outcome, now=time.time())
     if result.unknown_selectors:
-        raise no_member(directory.name, result.unknown_selectors, hosts)
+        raise build_unknown_member_error(directory.name, result.unknown_selectors, hosts)
     return result.blockers

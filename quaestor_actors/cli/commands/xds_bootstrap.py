@@ -20,7 +20,7 @@ from quaestor_actors.core.spec import BalancerSpec, ClusterSpec, XdsSpec
 from quaestor_actors.core.xds.bootstrap import (
     build_control_plane_target,
     build_grpc_bootstrap,
-    join_servers,
+    format_multi_address_target,
     list_service_ca_files,
     list_tls_agents,
 )
@@ -28,13 +28,13 @@ from quaestor_actors.errors import ConfigError, ConfigFault
 from quaestor_actors.operations.queries.configuration import (
     ConfigurationReader,
     ConfigurationReading,
-    read_cluster_or_balancer,
-    read_like_launcher,
+    read_cluster_or_balancer_config,
+    read_with_launcher_environment,
 )
 from quaestor_actors.operations.views.envoy_bootstrap import build_envoy_bootstrap
 from quaestor_actors.util.paths import make_absolute
 
-XDS_EXAMPLE = "xds: {port: 18000}"
+XDS_CONFIG_EXAMPLE = "xds: {port: 18000}"
 
 
 def _make_absolute(_context: click.Context, _parameter: click.Parameter, name: str | None) -> str | None:
@@ -46,7 +46,7 @@ def _add_client_tls_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options for TLS files on the client's machine; the command gets them as `tls`."""
 
     @wraps(command)
-    def with_files(
+    def with_client_tls(
         *, ca_certificate: str | None, client_certificate: str | None, client_key: str | None, **others: Any
     ) -> Any:
         if client_key is not None and client_certificate is None:
@@ -63,7 +63,7 @@ def _add_client_tls_options(command: Callable[..., Any]) -> Callable[..., Any]:
     ca_option = file("--ca-certificate", help="PEM file with the CA certificates that the client trusts.")
     certificate = file("--client-certificate", help="PEM file with the client certificate.")
     key = file("--client-key", help="PEM file with the client's private key. Default: the certificate file.")
-    return ca_option(certificate(key(with_files)))
+    return ca_option(certificate(key(with_client_tls)))
 
 
 @click.command("xds-bootstrap")
@@ -114,7 +114,7 @@ def xds_bootstrap(
     """
     if is_for_envoy and is_for_java:
         raise click.UsageError("--envoy and --java exclude each other")
-    read = partial(read_like_launcher, partial(read_cluster_or_balancer, host=host), cluster=name)
+    read = partial(read_with_launcher_environment, partial(read_cluster_or_balancer_config, host=host), cluster=name)
     reading = ConfigurationReader(read, config_directory).wait_for_result(allow_missing=True)
     balancer, spec = _require_xds_specs(reading)
     if balancer.enforce_mutual_tls and tls.client_certificate is None:
@@ -129,7 +129,7 @@ def xds_bootstrap(
 
         click.echo(yaml.safe_dump(build_envoy_bootstrap(plane), sort_keys=False), nl=False)
         return
-    if len(servers) > 1 and (is_for_java or join_servers(plane) is None):
+    if len(servers) > 1 and (is_for_java or format_multi_address_target(plane) is None):
         _print_warning(
             "a running client stays with the balancer that it has reached first; to let it change, "
             "give all balancers one DNS name, and name that with --address"
@@ -178,9 +178,12 @@ def _require_xds_specs(reading: ConfigurationReading) -> tuple[BalancerSpec, Xds
     if reading.prerequisite_error is not None:
         # This machine may lack the library for the key.
         raise reading.prerequisite_error
-    path, what = "loadBalancerConfig.xds", f"missing; add `{XDS_EXAMPLE}` to loadBalancerConfig"
+    path, what = "loadBalancerConfig.xds", f"missing; add `{XDS_CONFIG_EXAMPLE}` to loadBalancerConfig"
     if balancer is None:
-        path, what = "agents", f"no LoadBalancer runs on this host; add it, and `{XDS_EXAMPLE}` to loadBalancerConfig"
+        path, what = (
+            "agents",
+            f"no LoadBalancer runs on this host; add it, and `{XDS_CONFIG_EXAMPLE}` to loadBalancerConfig",
+        )
     raise ConfigError((ConfigFault(file=str(reading.loaded_files[-1]), line=0, column=0, path=path, message=what),))
 
 

@@ -9,13 +9,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
-from quaestor_actors.actors.messages.view import UNKNOWN, TreeView
+from quaestor_actors.actors.messages.view import UNKNOWN_MEMBER_STATE, TreeView
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.members.processes import is_stopped
 from quaestor_actors.adapters.output.member_output import build_log_path
 from quaestor_actors.adapters.output.output_file import writes_to_removed_file
 from quaestor_actors.adapters.records import runtime_directory
-from quaestor_actors.adapters.records.state_file import StateFile
+from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.core.diagnosis.problems import Finding, Severity, build_kill_command
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.hosts.selector import format_member_list
@@ -32,18 +32,18 @@ from quaestor_actors.transport.running_clusters import (
     find_unreachable_clusters,
     format_launch_command,
     get_owner_name,
-    is_alive,
-    is_readable,
+    is_cluster_alive,
+    is_cluster_directory_readable,
 )
 from quaestor_actors.util.bounded import UnresponsiveError
-from quaestor_actors.util.secret_file import UNCHECKED_RULES, load_secret
+from quaestor_actors.util.secret_file import UNCHECKED_FILE_RULES, load_secret
 
 _FAILING_STATES = frozenset({MemberState.FAILED, MemberState.BACKING_OFF, MemberState.DEGRADED})
 """The member states that `quaestor doctor` reports as failing.
 
 Other states change by themselves, or were requested.
 """
-_DESCRIPTOR_ALERT_SHARE = 0.9
+_DESCRIPTOR_USAGE_THRESHOLD = 0.9
 """The fraction of its file descriptor limit at which a process is reported as a finding."""
 
 
@@ -61,7 +61,7 @@ def check_clusters(base: Path) -> Iterator[Finding]:
         )
         return
     # Other users check their own clusters.
-    directories = [each for each in found if is_readable(each)]
+    directories = [each for each in found if is_cluster_directory_readable(each)]
     unreachable = {each.directory: each for each in find_unreachable_clusters(base)}
     for each in unreachable.values():
         yield Finding(
@@ -71,7 +71,7 @@ def check_clusters(base: Path) -> Iterator[Finding]:
         if directory.absolute() in unreachable:
             continue
         yield from _check_disks_and_logs(directory)
-        if is_alive(directory):
+        if is_cluster_alive(directory):
             yield from _check_running_cluster(directory)
         else:
             yield from _check_stale_files(directory)
@@ -102,7 +102,7 @@ def _check_disks_and_logs(directory: Path) -> Iterator[Finding]:
     if str(UnresponsiveError(logs)) in errors:
         return
     for file in sorted((directory / "agents").glob("*.json")):
-        for member in StateFile(file).load().members.values():
+        for member in AgentStateFile(file).load().members.values():
             output = build_log_path(logs, member.member_id)
             if member.process is not None and writes_to_removed_file(output, member.process):
                 yield Finding(
@@ -120,9 +120,12 @@ def _format_down_command(directory: Path, *options: str) -> str:
 
 
 def _check_stale_files(directory: Path) -> Iterator[Finding]:
-    files = [directory / name for name in (runtime_directory.SYSTEM_FILE_NAME, runtime_directory.ADMIN_PID_NAME)]
+    files = [
+        directory / name
+        for name in (runtime_directory.ACTOR_SYSTEM_FILE_NAME, runtime_directory.ACTOR_SYSTEM_PID_FILE_NAME)
+    ]
     stale = [file for file in files if file.exists()]
-    stale += [file for file in sorted((directory / "agents").glob("*.json")) if not _has_process(file)]
+    stale += [file for file in sorted((directory / "agents").glob("*.json")) if not _has_running_process(file)]
     for file in stale:
         yield Finding(
             check="stale",
@@ -133,8 +136,8 @@ def _check_stale_files(directory: Path) -> Iterator[Finding]:
         )
 
 
-def _has_process(file: Path) -> bool:
-    members = StateFile(file).load().members.values()
+def _has_running_process(file: Path) -> bool:
+    members = AgentStateFile(file).load().members.values()
     known = (member.process for member in members)
     return any(one is not None and read_start_ticks(one.pid) == one.start_ticks for one in known)
 
@@ -206,7 +209,7 @@ def _check_orphans(directory: Path, tree: TreeView) -> Iterator[Finding]:
 
 
 def _check_failing_members(directory: Path, tree: TreeView) -> Iterator[Finding]:
-    if unknown := [member.member for member in tree.members if member.state == UNKNOWN]:
+    if unknown := [member.member for member in tree.members if member.state == UNKNOWN_MEMBER_STATE]:
         yield Finding(
             check="members",
             severity=Severity.ERROR,
@@ -256,7 +259,7 @@ def _check_suspended_members(tree: TreeView) -> Iterator[Finding]:
 
 def _check_replaced_cookie(directory: Path, file: Path) -> Iterator[Finding]:
     """Yield a finding if the hosts' shared cookie file no longer holds the cookie that is in use."""
-    copy = directory / runtime_directory.COOKIE_COPY_NAME
+    copy = directory / runtime_directory.COOKIE_COPY_FILE_NAME
     if file.parent != directory and copy.exists() and _has_different_cookie(file, copy.read_bytes().hex()):
         yield Finding(
             check="cookie",
@@ -269,7 +272,7 @@ def _check_replaced_cookie(directory: Path, file: Path) -> Iterator[Finding]:
 
 def _has_different_cookie(file: Path, digits: str) -> bool:
     try:
-        return load_secret(file, UNCHECKED_RULES) != bytes.fromhex(digits)
+        return load_secret(file, UNCHECKED_FILE_RULES) != bytes.fromhex(digits)
     except (OSError, ValueError):
         return True
 
@@ -280,7 +283,7 @@ def _check_descriptor_use(tree: TreeView) -> Iterator[Finding]:
     members = [(each.member, each.pid, each.agent) for each in tree.members]
     for name, pid, agent in (*actors, *members):
         used, most = (0, 1) if pid is None else _count_descriptors(pid)
-        if used < _DESCRIPTOR_ALERT_SHARE * most:
+        if used < _DESCRIPTOR_USAGE_THRESHOLD * most:
             continue
         yield Finding(
             check="descriptors",

@@ -15,28 +15,28 @@ import psutil
 from quaestor_actors.adapters.members import limit_rights, processes
 from quaestor_actors.adapters.records import alert_file, runtime_directory
 from quaestor_actors.cli.doctor.etcd import check_etcd_endpoints
-from quaestor_actors.cli.doctor.etcd_risks import describe_open_addresses, find_risks
-from quaestor_actors.core.agent.known_programs import describe_successor_risk
+from quaestor_actors.cli.doctor.etcd_risks import check_etcd_exposure_and_space, check_exposed_addresses
+from quaestor_actors.core.agent.known_programs import describe_second_process_risk
 from quaestor_actors.core.diagnosis.certificates import list_certificates
 from quaestor_actors.core.diagnosis.problems import Finding, Severity, check_certificate_expiry, check_descriptor_limit
 from quaestor_actors.core.environment import COOKIE_VARIABLE
-from quaestor_actors.core.etcd.agent import find_cookie_directory, find_etcd_agent
-from quaestor_actors.core.etcd.exposure import find_open_addresses
-from quaestor_actors.core.etcd.space import derive_space_rules
+from quaestor_actors.core.etcd.agent import find_certificate_directory, find_etcd_agent
+from quaestor_actors.core.etcd.exposure import find_unprotected_addresses
+from quaestor_actors.core.etcd.space import derive_quota_settings
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import OperationError
 from quaestor_actors.transport.cookie import COOKIE_BYTES
 from quaestor_actors.transport.host_endpoint import build_host_endpoint
 from quaestor_actors.util import ports
-from quaestor_actors.util.certificate_times import read_validity
+from quaestor_actors.util.certificate_times import read_validity_period
 from quaestor_actors.util.secret_file import (
     ENV_FILE_RULES,
-    PASSWORD_RULES,
-    PRIVATE_KEY_RULES,
-    PRIVATE_RULES,
+    PASSWORD_FILE_RULES,
+    PRIVATE_FILE_RULES,
+    PRIVATE_KEY_FILE_RULES,
     SecretFileRules,
-    describe_failure,
+    describe_read_error,
     read_secret_file,
 )
 
@@ -70,21 +70,21 @@ def check_configuration(spec: ClusterSpec, base: Path) -> Iterator[Finding]:
 
 
 def _check_etcds(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
-    configured = find_open_addresses(spec, os.environ)
+    configured = find_unprotected_addresses(spec, os.environ)
     agent = find_etcd_agent(spec)
     # An etcd that the cluster itself runs starts with the cluster.
-    if agent is not None and agent.executable and not runtime_directory.is_running(directory):
-        yield from describe_open_addresses(configured)
+    if agent is not None and agent.executable and not runtime_directory.is_cluster_running(directory):
+        yield from check_exposed_addresses(configured)
         return
     for store in spec.stores:
         yield from check_etcd_endpoints(store.endpoints, store.tls if store.use_tls else None)
-        yield from find_risks(store, derive_space_rules(spec), configured_addresses=configured)
+        yield from check_etcd_exposure_and_space(store, derive_quota_settings(spec), configured_addresses=configured)
 
 
 def _check_successor_risks(spec: ClusterSpec) -> Iterator[Finding]:
     """Yield a finding for each database or queue agent whose old and new process could run at once."""
     for agent in spec.agents:
-        if (risk := describe_successor_risk(agent)) is not None:
+        if (risk := describe_second_process_risk(agent)) is not None:
             what, remedy = risk
             where = f"agent {agent.agent_type}"
             yield Finding(check="configuration", severity=Severity.WARNING, what=what, where=where, remedy=remedy)
@@ -97,8 +97,10 @@ def _check_resource_limits(spec: ClusterSpec, directory: Path) -> Iterator[Findi
     launcher, agents = runtime_directory.find_launcher_pid(directory), directory / "agents"
     rights = limit_rights.detect_cgroup_rights(launcher or os.getpid(), agents)
     hindered = limit_rights.find_unenforceable_limits(spec, rights, is_running=launcher is not None)
-    for each in (*hindered, *limit_rights.find_missing_limits(spec, rights, agents)):
-        yield Finding(check="limits", severity=Severity.WARNING, what=each.what, where=each.where, remedy=each.remedy)
+    for each in (*hindered, *limit_rights.find_unapplied_limits(spec, rights, agents)):
+        yield Finding(
+            check="limits", severity=Severity.WARNING, what=each.problem, where=each.where, remedy=each.remedy
+        )
 
 
 def _check_ports(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
@@ -110,7 +112,7 @@ def _check_ports(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
         actors_at = endpoint.interface.address
         wanted.append((f"the actors of {endpoint.name}", actors_at, endpoint.choose_admin_port()))
     own = {process.pid for process in processes.find_tagged_processes(f"{directory}/")}
-    admin = runtime_directory.find_running_admin(directory)
+    admin = runtime_directory.find_running_actor_system(directory)
     for who, host, port in wanted:
         if not ports.is_taken(host, port):
             continue
@@ -182,13 +184,13 @@ def _check_secret_files(spec: ClusterSpec) -> Iterator[Finding]:
     # Several agents may share a file.
     files = {name: (what, rules) for name, what, rules in _list_secret_files(spec) if name is not None}
     etcd = find_etcd_agent(spec)
-    made_by_start = etcd.tls.client_certificate if etcd and find_cookie_directory(etcd) is not None else None
+    made_by_start = etcd.tls.client_certificate if etcd and find_certificate_directory(etcd) is not None else None
     for name, (what, rules) in files.items():
         try:
             file = read_secret_file(name, rules, max_bytes=0)
         except OSError as error:
             if not (isinstance(error, FileNotFoundError) and name == made_by_start):
-                yield _build_secret_finding(f"{what}: {describe_failure(name, error)}", name)
+                yield _build_secret_finding(f"{what}: {describe_read_error(name, error)}", name)
             continue
         mode = stat.S_IMODE(file.status.st_mode)
         # systemd's credentials and Debian's keys belong to root, who lets this user read them by an ACL or a group.
@@ -205,17 +207,17 @@ def _list_secret_files(spec: ClusterSpec) -> Iterator[tuple[str | None, str, Sec
     """Yield the path, purpose and permission rules of each configured file that holds a secret."""
     if spec.balancer is not None:
         # A certificate without a key beside it has the key in its own file.
-        yield spec.balancer.private_key_file or spec.balancer.certificate, "the balancer's key", PRIVATE_KEY_RULES
+        yield spec.balancer.private_key_file or spec.balancer.certificate, "the balancer's key", PRIVATE_KEY_FILE_RULES
     if spec.api is not None:
-        yield spec.api.private_key_file, "the key of the API", PRIVATE_KEY_RULES
-        yield spec.api.tokens_file, "the tokens of the API", PRIVATE_RULES
+        yield spec.api.private_key_file, "the key of the API", PRIVATE_KEY_FILE_RULES
+        yield spec.api.tokens_file, "the tokens of the API", PRIVATE_FILE_RULES
     yield from (
-        (_get_private_key_file(agent.tls), f"the key for {agent.agent_type}", PRIVATE_KEY_RULES)
+        (_get_private_key_file(agent.tls), f"the key for {agent.agent_type}", PRIVATE_KEY_FILE_RULES)
         for agent in spec.agents
     )
     for store in spec.stores:
-        yield store.password_file, "the password for etcd", PASSWORD_RULES
-        yield _get_private_key_file(store.tls), "the key for etcd", PRIVATE_KEY_RULES
+        yield store.password_file, "the password for etcd", PASSWORD_FILE_RULES
+        yield _get_private_key_file(store.tls), "the key for etcd", PRIVATE_KEY_FILE_RULES
     # The other names are those of `{env:NAME}`.
     env_files = () if spec.origin is None else (name for name in spec.origin.secrets if name.startswith("/"))
     yield from ((name, "envFile", ENV_FILE_RULES) for name in env_files)
@@ -241,8 +243,8 @@ def _check_receivers(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
         yield Finding(check="alerts", severity=Severity.ERROR, what=str(error), where="notify", remedy=remedy)
         return
     for receiver in spec.notify:
-        if unsent := [each for each in pending_notifications.get(receiver.name, ()) if each.problem]:
-            what = f"{receiver.name} does not get its messages ({len(unsent)} wait): {unsent[-1].problem}"
+        if unsent := [each for each in pending_notifications.get(receiver.name, ()) if each.last_error]:
+            what = f"{receiver.name} does not get its messages ({len(unsent)} wait): {unsent[-1].last_error}"
             where = f"clusterConfig.notify.{receiver.name}"
             yield Finding(check="alerts", severity=Severity.ERROR, what=what, where=where, remedy=remedy)
 
@@ -250,7 +252,7 @@ def _check_receivers(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
 def _check_certificates(spec: ClusterSpec) -> Iterator[Finding]:
     """Yield a finding for each of the cluster's certificates that is expired, expires soon, or is not yet valid."""
     for certificate, key in list_certificates(spec):
-        if (times := read_validity(certificate, key)) is None:
+        if (times := read_validity_period(certificate, key)) is None:
             continue
         if (found := check_certificate_expiry(*times, now=datetime.now(UTC), file=certificate)) is not None:
             yield found

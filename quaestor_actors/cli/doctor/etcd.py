@@ -22,9 +22,9 @@ HTTP_DATE_PRECISION_S = 1.0
 """The precision, in seconds, of the `Date` header of an HTTP response."""
 
 
-class _Voter(NamedTuple):
+class _EtcdVotingMember(NamedTuple):
     member_id: int
-    urls: str
+    peer_urls: str
     has_started: bool
 
 
@@ -36,7 +36,7 @@ def check_etcd_endpoints(endpoints: Sequence[tuple[str, int]], tls: ClientTls | 
         tls: the files for the connection, or None for plain text.
     """
     versions: dict[str, list[str]] = {}
-    voters: list[_Voter] = []
+    voters: list[_EtcdVotingMember] = []
     for host, port in endpoints:
         where, began = join_address(host, port), time.time()
         try:
@@ -44,7 +44,7 @@ def check_etcd_endpoints(endpoints: Sequence[tuple[str, int]], tls: ClientTls | 
             try:
                 at, version = _fetch_time_and_version(connection)
                 took_s = time.time() - began
-                voters = voters or _list_voters(connection)
+                voters = voters or _list_voting_members(connection)
             finally:
                 connection.close()
         except (OSError, OperationError, http.client.HTTPException) as error:
@@ -68,9 +68,9 @@ def check_etcd_endpoints(endpoints: Sequence[tuple[str, int]], tls: ClientTls | 
             yield found
     everywhere = ", ".join(starmap(join_address, endpoints))
     if unstarted := [each for each in voters if not each.has_started]:
-        yield from (_build_unstarted_finding(each, where=everywhere) for each in unstarted)
+        yield from (_build_unstarted_member_finding(each, where=everywhere) for each in unstarted)
     elif voters and len(voters) % 2 == 0:
-        yield _build_even_count_finding(len(voters), where=everywhere)
+        yield _build_even_voter_count_finding(len(voters), where=everywhere)
 
 
 def _open_connection(host: str, port: int, tls: ClientTls | None) -> http.client.HTTPConnection:
@@ -79,17 +79,17 @@ def _open_connection(host: str, port: int, tls: ClientTls | None) -> http.client
     return http.client.HTTPSConnection(host, port, timeout=ANSWER_TIMEOUT_S, context=load_client_context(**asdict(tls)))
 
 
-def _build_unstarted_finding(member: _Voter, *, where: str) -> Finding:
+def _build_unstarted_member_finding(member: _EtcdVotingMember, *, where: str) -> Finding:
     return Finding(
         check="etcd",
         severity=Severity.WARNING,
-        what=f"etcd's member at {member.urls} has never started, and counts as a lost one",
+        what=f"etcd's member at {member.peer_urls} has never started, and counts as a lost one",
         where=where,
         remedy=f"start it, or remove it: etcdctl member remove {member.member_id:x}",
     )
 
 
-def _build_even_count_finding(voters: int, *, where: str) -> Finding:
+def _build_even_voter_count_finding(voters: int, *, where: str) -> Finding:
     survived = voters // 2 - 1
     return Finding(
         check="etcd",
@@ -119,12 +119,14 @@ def _fetch_time_and_version(connection: http.client.HTTPConnection) -> tuple[flo
         return at, ""
 
 
-def _list_voters(connection: http.client.HTTPConnection) -> list[_Voter]:
+def _list_voting_members(connection: http.client.HTTPConnection) -> list[_EtcdVotingMember]:
     """Return etcd's voting members, or an empty list if its version does not list them over HTTP."""
     try:
         connection.request("POST", "/v3/cluster/member/list", body="{}")
         body = connection.getresponse().read(MAX_ANSWER_BYTES)
         voters = (each for each in json.loads(body)["members"] if not each.get("isLearner"))
-        return [_Voter(int(each["ID"]), ", ".join(each["peerURLs"]), bool(each.get("name"))) for each in voters]
+        return [
+            _EtcdVotingMember(int(each["ID"]), ", ".join(each["peerURLs"]), bool(each.get("name"))) for each in voters
+        ]
     except (OSError, http.client.HTTPException, ValueError, KeyError, TypeError, AttributeError):
         return []

@@ -7,19 +7,19 @@ import platform
 from collections.abc import Iterator
 from pathlib import Path
 
-from quaestor_actors.adapters.etcd.program import inspect_data, list_etcds, select_etcd
-from quaestor_actors.config.store import has_etcd_client
+from quaestor_actors.adapters.etcd.program import inspect_data_directory, list_etcd_programs, select_etcd
+from quaestor_actors.config.store import is_etcd_client_installed
 from quaestor_actors.core.diagnosis.problems import Finding, Severity
 from quaestor_actors.core.etcd import known_bugs
-from quaestor_actors.core.etcd.advice import advise_download, advise_installation
-from quaestor_actors.core.etcd.agent import find_managed_etcd, read_flags
+from quaestor_actors.core.etcd.advice import format_download_advice, format_installation_advice
+from quaestor_actors.core.etcd.agent import find_managed_etcd, read_etcd_flags
 from quaestor_actors.core.etcd.choice import (
-    EtcdData,
+    EtcdDataDirectory,
     EtcdProgram,
-    NoEtcdError,
-    build_consent_command,
+    NoSuitableEtcdError,
+    build_upgrade_consent_command,
     format_version,
-    increment_minor,
+    increment_minor_version,
 )
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.operations.queries.peers import get_daemon_directory
@@ -29,13 +29,13 @@ from quaestor_actors.util.etcd_program import find_any_etcd
 def check_etcd_programs(spec: ClusterSpec | None) -> Iterator[Finding | str]:
     """Yield findings and informational remarks about the etcd binaries of groups and of a configuration."""
     search_path = os.environ.get("PATH", os.defpath)
-    if find_any_etcd(search_path=search_path) is None and has_etcd_client():
-        yield f"this machine has no etcd in PATH: {advise_installation(platform.machine())}"
+    if find_any_etcd(search_path=search_path) is None and is_etcd_client_installed():
+        yield f"this machine has no etcd in PATH: {format_installation_advice(platform.machine())}"
     for pattern in ("etcd", "etcd-*/data/etcd"):
         for directory in sorted(Path(get_daemon_directory()).glob(pattern)):
             yield from _check_data_directory("groups", directory, search_path)
     if spec is not None and (agent := find_managed_etcd(spec)) is not None:
-        flags = read_flags(agent)
+        flags = read_etcd_flags(agent)
         configured_program = None if agent.is_program_found else agent.executable
         log = Path(flags["wal-dir"]) if "wal-dir" in flags else None
         yield from _check_data_directory(
@@ -48,9 +48,9 @@ def _check_data_directory(
 ) -> Iterator[Finding | str]:
     subject = f"the etcd of {owner} in {directory}"
     try:
-        data = inspect_data(directory, log=log)
+        data = inspect_data_directory(directory, log=log)
         program = select_etcd(data, search_path=search_path, named=configured_program)
-    except NoEtcdError as error:
+    except NoSuitableEtcdError as error:
         what = f"the etcd of {owner} cannot start, or start again: {error.reason}"
         yield Finding(check="etcd", severity=Severity.ERROR, what=what, where=str(directory), remedy=error.remedy)
         return
@@ -75,20 +75,20 @@ def _describe_program(program: EtcdProgram) -> str:
     return f"{format_version(program.version) or 'of an unknown version'} ({origin})"
 
 
-def _advise_upgrade(program: EtcdProgram, data: EtcdData, search_path: str) -> Iterator[str]:
-    programs = list_etcds(search_path)
+def _advise_upgrade(program: EtcdProgram, data: EtcdDataDirectory, search_path: str) -> Iterator[str]:
+    programs = list_etcd_programs(search_path)
     for each in programs:
         if not each.version and each != program:
             yield f"  {each.path} is not used, because `etcd --version` does not tell its version"
-    if not data.minor:
+    if not data.minor_version:
         if program.is_packaged:
-            yield f"  for a better etcd, {advise_installation(platform.machine())}"
+            yield f"  for a better etcd, {format_installation_advice(platform.machine())}"
         return
-    following = increment_minor(data.minor)
+    following = increment_minor_version(data.minor_version)
     if fixed := [end for first, end in known_bugs.LEASE_EXPIRY_BUG if first <= program.version < end]:
         wanted = f"{format_version(fixed[0])} or a later {format_version(fixed[0][:2])}"
-        yield f"  for a better etcd, take {wanted}: {advise_download(platform.machine())}"
-    newer = (each for each in programs if each.minor == following and not each.is_packaged)
-    if program.minor != following and (found := next(newer, None)) is not None:
-        command = build_consent_command(data.directory, following)
+        yield f"  for a better etcd, take {wanted}: {format_download_advice(platform.machine())}"
+    newer = (each for each in programs if each.minor_version == following and not each.is_packaged)
+    if program.minor_version != following and (found := next(newer, None)) is not None:
+        command = build_upgrade_consent_command(data.directory, following)
         yield f"  to move its data to {_describe_program(found)} for good, run `{command}`, and restart etcd"

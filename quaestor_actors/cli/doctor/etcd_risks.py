@@ -9,16 +9,16 @@ from itertools import starmap
 
 from quaestor_actors.core.diagnosis.problems import Finding, Severity
 from quaestor_actors.core.etcd.exposure import OPEN_ETCD_REMEDY, OPEN_ETCD_WARNING
-from quaestor_actors.core.etcd.space import DatabaseSpace, SpaceRules, describe_shortage
+from quaestor_actors.core.etcd.space import DatabaseSpace, EtcdQuotaSettings, describe_space_warning
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.util import running_code
 
-TIMEOUT_S = 60.0
+ETCD_INSPECTION_TIMEOUT_S = 60.0
 
 
-def find_risks(
-    store: StoreSpec, rules: SpaceRules | None, *, configured_addresses: Sequence[str] = ()
+def check_etcd_exposure_and_space(
+    store: StoreSpec, rules: EtcdQuotaSettings | None, *, configured_addresses: Sequence[str] = ()
 ) -> Iterator[Finding]:
     """Query an etcd, and yield findings if it is exposed to a network or is running out of space.
 
@@ -31,7 +31,9 @@ def find_risks(
     command = running_code.build_module_command("quaestor_actors.adapters.etcd.observation")
     question = pickle.dumps((store, rules))
     try:
-        done = subprocess.run(command, input=question, capture_output=True, check=True, timeout=TIMEOUT_S)
+        done = subprocess.run(
+            command, input=question, capture_output=True, check=True, timeout=ETCD_INSPECTION_TIMEOUT_S
+        )
     except (OSError, subprocess.SubprocessError) as error:
         output = getattr(error, "stderr", None) or b""
         reason = output.decode(errors="replace").strip().rpartition("\n")[2] or error
@@ -39,15 +41,15 @@ def find_risks(
         yield Finding(
             check="etcd", severity=Severity.WARNING, what=what, where=where, remedy="correct that, and check again"
         )
-        yield from describe_open_addresses(configured_addresses)
+        yield from check_exposed_addresses(configured_addresses)
         return
     addresses, space = pickle.loads(done.stdout)  # noqa: S301 - from its own child
-    yield from describe_open_addresses(addresses or configured_addresses)
+    yield from check_exposed_addresses(addresses or configured_addresses)
     if space is not None and rules is not None:
-        yield from describe_space(space, describe_shortage(space, is_managed=rules.is_managed), where=where)
+        yield from check_database_space(space, describe_space_warning(space, is_managed=rules.is_managed), where=where)
 
 
-def describe_open_addresses(addresses: Sequence[str]) -> Iterator[Finding]:
+def check_exposed_addresses(addresses: Sequence[str]) -> Iterator[Finding]:
     """Yield a finding if there are addresses at which an etcd is exposed to a network."""
     if addresses:
         yield Finding(
@@ -59,7 +61,9 @@ def describe_open_addresses(addresses: Sequence[str]) -> Iterator[Finding]:
         )
 
 
-def describe_space(space: DatabaseSpace | None, shortage: tuple[str, str] | None, *, where: str) -> Iterator[Finding]:
+def check_database_space(
+    space: DatabaseSpace | None, shortage: tuple[str, str] | None, *, where: str
+) -> Iterator[Finding]:
     """Yield a finding if an etcd's database is full or nearly full."""
     if space is not None and shortage is not None:
         severity = Severity.ERROR if space.has_alarm else Severity.WARNING

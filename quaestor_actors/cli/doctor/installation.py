@@ -10,7 +10,11 @@ from pathlib import Path
 
 import quaestor_actors
 from quaestor_actors.core.diagnosis.problems import Finding, Severity, check_package_version
-from quaestor_actors.operations.queries.restart_due import CODE_REPLACED_MESSAGE, describe_restart, is_restart_due
+from quaestor_actors.operations.queries.restart_due import (
+    CODE_REPLACED_MESSAGE,
+    describe_how_to_restart,
+    is_restart_due,
+)
 from quaestor_actors.transport.running_clusters import list_running_clusters
 
 _REQUIRED_VERSION_PATTERNS = (
@@ -52,5 +56,5 @@ def check_running_code(base: Path) -> Iterator[Finding]:
                 severity=Severity.WARNING,
                 what=f"a restart of {directory.name} is due: {CODE_REPLACED_MESSAGE}",
                 where=str(directory),
-                remedy=describe_restart(directory),
+                remedy=describe_how_to_restart(directory),
             )

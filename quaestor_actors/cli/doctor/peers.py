@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.machine.package_version import get_package_version
 from quaestor_actors.cli.doctor.etcd import check_etcd_endpoints
-from quaestor_actors.cli.doctor.etcd_risks import describe_space, find_risks
+from quaestor_actors.cli.doctor.etcd_risks import check_database_space, check_etcd_exposure_and_space
 from quaestor_actors.cli.server_options import parse_address
 from quaestor_actors.cluster.snapshot_states import PeerRole
 from quaestor_actors.core.diagnosis.problems import Finding, Severity
 from quaestor_actors.core.etcd.majority import compute_majority, format_address_list
-from quaestor_actors.core.etcd.space import describe_built_in_shortage, is_database_full_error
+from quaestor_actors.core.etcd.space import describe_built_in_space_warning, is_database_full_error
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.errors import QuaestorError
@@ -23,11 +23,11 @@ from quaestor_actors.operations.views.peers import (
     has_elections,
     parse_groups,
 )
-from quaestor_actors.operations.views.peers_etcd import StoreView, parse_store
+from quaestor_actors.operations.views.peers_etcd import GroupEtcdView, parse_group_etcd
 from quaestor_actors.util.running_code import Installation
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.snapshot import DaemonSnapshot, StoreSnapshot
+    from quaestor_actors.cluster.snapshot import DaemonEtcdSnapshot, DaemonSnapshot
 
 
 def check_peers() -> Iterator[Finding]:
@@ -118,16 +118,16 @@ def check_machine_names(groups: Sequence[GroupView]) -> Iterator[Finding]:
             )
 
 
-def _check_store(store_document: StoreSnapshot) -> Iterator[Finding]:
+def _check_store(store_document: DaemonEtcdSnapshot) -> Iterator[Finding]:
     """Yield the findings for an etcd that the peers daemon uses.
 
     The etcd is not queried if the daemon reports that it does not answer.
     """
     if store_document["is_own"]:
-        yield from check_built_in_etcd(parse_store(store_document))
+        yield from check_built_in_etcd(parse_group_etcd(store_document))
     elif store_document["trouble"]:
         remedy = "start etcd there, or correct the firewall in between; services continue by themselves"
-        yield _build_store_error_finding(parse_store(store_document), remedy)
+        yield _build_store_error_finding(parse_group_etcd(store_document), remedy)
     else:
         files = store_document["tls"]
         tls = None
@@ -146,10 +146,10 @@ def _check_store(store_document: StoreSnapshot) -> Iterator[Finding]:
             user=store_document.get("user"),
             password_file=store_document.get("password_file"),
         )
-        yield from find_risks(spec, None)
+        yield from check_etcd_exposure_and_space(spec, None)
 
 
-def check_built_in_etcd(store: StoreView) -> Iterator[Finding]:
+def check_built_in_etcd(store: GroupEtcdView) -> Iterator[Finding]:
     """Yield the findings for an etcd that the peers daemon runs itself, alone or with other hosts."""
     count, missing = (
         len(store.hosts),
@@ -173,7 +173,7 @@ def check_built_in_etcd(store: StoreView) -> Iterator[Finding]:
             where=store.name,
             remedy="start a service there, or name another host instead, in `hosts` of all services",
         )
-    yield from describe_space(store.space, describe_built_in_shortage(store.space), where=store.name)
+    yield from check_database_space(store.space, describe_built_in_space_warning(store.space), where=store.name)
     if count and count % 2 == 0:
         yield Finding(
             check="etcd",
@@ -185,7 +185,7 @@ def check_built_in_etcd(store: StoreView) -> Iterator[Finding]:
         )
 
 
-def _build_store_error_finding(store: StoreView, remedy: str) -> Finding:
+def _build_store_error_finding(store: GroupEtcdView, remedy: str) -> Finding:
     what = "etcd does not answer, so groups get no new leader"
     if is_database_full_error(store.last_error):
         what, remedy = "etcd is full, so no member can join", "make room; services continue by themselves"

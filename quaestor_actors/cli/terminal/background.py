@@ -32,7 +32,7 @@ class BackgroundRunner:
             known = error
             self._pending_callbacks.put(lambda: on_done(known))
         except BaseException as error:  # noqa: BLE001 - it is raised where somebody sees it
-            self._pending_callbacks.put(_build_raiser(error))
+            self._pending_callbacks.put(_build_reraise_callback(error))
         self._wake()
 
     def deliver_results(self) -> None:
@@ -49,7 +49,7 @@ class BackgroundRunner:
             ready()
 
 
-def _build_raiser(error: BaseException) -> Callable[[], None]:
+def _build_reraise_callback(error: BaseException) -> Callable[[], None]:
     def raise_error() -> None:
         raise error
 

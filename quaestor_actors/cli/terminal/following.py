@@ -16,20 +16,20 @@ from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.hosts import find_running_cluster
-from quaestor_actors.operations.views.changes import TRIAL_RESULTS, describe_settle_time, describe_trial_progress
+from quaestor_actors.operations.views.changes import IN_TRIAL_OUTCOMES, describe_settle_time, describe_trial_progress
 from quaestor_actors.operations.waiting.goals import (
     GoalProgress,
     GoalState,
     find_blockers,
     format_blocker_line,
-    format_reached_count,
+    format_reached_goal_count,
 )
-from quaestor_actors.operations.waiting.outcome import ChangeOutcome, RequestedChange, describe_timeout, judge_change
+from quaestor_actors.operations.waiting.outcome import ChangeOutcome, RequestedChange, describe_timeout, evaluate_change
 from quaestor_actors.operations.waiting.polling import FIRST_POLL_INTERVAL_S, POLL_INTERVAL_S, fetch_affected_hosts
 from quaestor_actors.transport.running_clusters import find_orphans_of_cluster
 from quaestor_actors.util.backoff import grow_delay
 
-DEFAULT_TIMEOUT_S = 60.0
+DEFAULT_WAIT_TIMEOUT_S = 60.0
 """The default number of seconds that a command waits for members to reach their desired states."""
 CLUSTER_RESTART_GRACE_S = 5.0
 """The seconds to wait for a service manager to restart a cluster that has stopped."""
@@ -97,8 +97,8 @@ def _poll_until_done(
             and find_orphans_of_cluster(os.environ, cluster) is not None
         ):
             raise NotRunningError(f"the cluster {cluster!r} has stopped, and {change.title} with it")
-        outcome = judge_change(change, hosts)
-        for each in outcome.states:
+        outcome = evaluate_change(change, hosts)
+        for each in outcome.goal_states:
             if on_goal_reached is not None and each.progress is GoalProgress.REACHED and each.goal.name not in reported:
                 reported.add(each.goal.name)
                 progress.clear()
@@ -123,7 +123,7 @@ def _poll_until_done(
 def _try_fetch_hosts(change: RequestedChange, cluster: str, progress: ProgressReporter) -> dict[str, HostView]:
     """Return the hosts that a change affects, or an empty dictionary if the cluster does not answer now."""
     try:
-        return fetch_affected_hosts(find_running_cluster(cluster), has_others=change.names_hosts)
+        return fetch_affected_hosts(find_running_cluster(cluster), has_others=change.targets_named_hosts)
     except NotRunningError as error:
         # The members keep running while their cluster's actors are replaced.
         progress.show(f"waiting for the cluster: {error}")
@@ -134,8 +134,8 @@ def _show_progress(
     hosts: Sequence[HostView], outcome: ChangeOutcome, left_s: float | None, progress: ProgressReporter
 ) -> None:
     now, host = time.time(), outcome.change.host
-    if found := find_blockers(hosts, outcome.states, now):
-        count = format_reached_count(outcome.states)
+    if found := find_blockers(hosts, outcome.goal_states, now):
+        count = format_reached_goal_count(outcome.goal_states)
         doing, next_step = (
             f"{count} done, {format_blocker_line(found)}" if count else format_blocker_line(found),
             found[0].next_step,
@@ -143,7 +143,7 @@ def _show_progress(
     else:
         # All that is left is the verdict on a configuration, or its commit.
         agents = [agent for each in hosts if each.name == host and each.tree is not None for agent in each.tree.agents]
-        is_judged = outcome.configuration is not None and outcome.configuration.result not in TRIAL_RESULTS
+        is_judged = outcome.configuration is not None and outcome.configuration.result not in IN_TRIAL_OUTCOMES
         doing = (
             "waiting for the actors"
             if is_judged

@@ -48,7 +48,7 @@ def parse_keys(text: str, read_more: Callable[[], str]) -> tuple[list[str], str]
         text: what has come.
         read_more: waits for a moment, and returns what has come meanwhile, which may be empty.
     """
-    while _may_be_incomplete(text) and (added := read_more()):
+    while _may_be_incomplete_key(text) and (added := read_more()):
         text += added
     text = _PASTE_PATTERN.sub("", text)
     text, begin, pasted = text.partition(_PASTE_START)
@@ -58,7 +58,7 @@ def parse_keys(text: str, read_more: Callable[[], str]) -> tuple[list[str], str]
     return [] if is_text else [_KEY_NAMES.get(key, key) for key in keys], begin + pasted[-len(_PASTE_START) :]
 
 
-def _may_be_incomplete(text: str) -> bool:
+def _may_be_incomplete_key(text: str) -> bool:
     """Return whether the input's last key may be the start of an escape sequence or of pasted text."""
     end = text[-_MAX_KEY_LENGTH:]
     last = _KEY_PATTERN.findall(end)[-1]
@@ -84,7 +84,7 @@ class Keyboard:
         self._wake_read_fd, self._wake_write_fd = os.pipe()
         os.set_blocking(self._wake_write_fd, False)
 
-    def begin(self) -> None:
+    def enter_cbreak_mode(self) -> None:
         """Switch the terminal to unbuffered key input, and watch for changes of its size."""
         self._previous_resize_handler = signal.signal(signal.SIGWINCH, lambda *_: self.wake())
         if self.is_terminal:
@@ -105,7 +105,7 @@ class Keyboard:
         with contextlib.suppress(BlockingIOError):
             os.write(self._wake_write_fd, b"!")
 
-    def wait(self, timeout_s: float) -> list[str]:
+    def wait_for_keys(self, timeout_s: float) -> list[str]:
         """Wait for key presses and return them, or an empty list after a timeout, a resize or `wake`.
 
         Raises:

@@ -38,9 +38,9 @@ class OutputFormatType(click.Choice):  # type: ignore[type-arg]  # generic only 
 class OutputOptions:
     """The values of the output options, with the methods that print according to them."""
 
-    form: OutputFormat
+    output_format: OutputFormat
     colour: ColourChoice
-    is_watched: bool = False
+    is_watch_mode: bool = False
     interval_s: float = 0.0
 
     def show(self, fetch_listing: Callable[[], OutputListing[Row]]) -> OutputListing[Row]:
@@ -49,17 +49,17 @@ class OutputOptions:
         Raises:
             QuaestorError: from `fetch_listing`.
         """
-        if self.is_watched:
+        if self.is_watch_mode:
             # Only --watch needs this module.
-            from quaestor_actors.cli.terminal.watch_mode import watch
+            from quaestor_actors.cli.terminal.watch_mode import watch_listing
 
-            watch(fetch_listing, self.form, interval_s=self.interval_s, screen=self.measure_screen)
+            watch_listing(fetch_listing, self.output_format, interval_s=self.interval_s, screen=self.measure_screen)
         listing = fetch_listing()
         screen = self.measure_screen()
-        text = render_listing(listing, self.form, width=screen.width, has_colours=screen.has_colours)
+        text = render_listing(listing, self.output_format, width=screen.width, has_colours=screen.has_colours)
         if text:
             click.echo(text, color=screen.has_colours)
-        if self.form.is_for_people:
+        if self.output_format.is_human_readable:
             for remark in listing.remarks:
                 click.echo(remark, err=True)
         return listing
@@ -89,7 +89,9 @@ def _pass_output_options(command: Callable[..., Any]) -> Callable[..., Any]:
         interval_s: float = 0.0,
         **others: Any,
     ) -> Any:
-        output = OutputOptions(form=form, colour=ColourChoice(color), is_watched=is_watched, interval_s=interval_s)
+        output = OutputOptions(
+            output_format=form, colour=ColourChoice(color), is_watch_mode=is_watched, interval_s=interval_s
+        )
         return command(*arguments, output=output, **others)
 
     return with_output

@@ -18,8 +18,8 @@ class ProgressReporter:
         """Store the output stream, and whether it is a terminal on which the line can be overwritten."""
         self._stream = stream
         self._updates_in_place = updates_in_place
-        self._last_change = ""
-        self._is_dirty = False
+        self._last_message = ""
+        self._has_line_to_clear = False
 
     def show(self, change: str, *, left_s: float | None = None, next_step: str = "") -> None:
         """Report what a command is waiting for.
@@ -35,16 +35,16 @@ class ProgressReporter:
             left = "" if left_s is None else f"{left_s:.0f} s left: "
             text = escape_unprintable(f"{left}{change}{f'; {next_step}' if next_step else ''}")
             self._write(f"{_CLEAR_LINE}{truncate(text, width)}")
-            self._is_dirty = True
-        elif change != self._last_change:
+            self._has_line_to_clear = True
+        elif change != self._last_message:
             now = datetime.now().astimezone()
             self._write(f"{now:%H:%M:%S} {escape_unprintable(change)}\n")
-        self._last_change = change
+        self._last_message = change
 
     def clear(self) -> None:
         """Erase the progress line, so that other output can follow."""
-        if self._is_dirty:
-            self._is_dirty = False
+        if self._has_line_to_clear:
+            self._has_line_to_clear = False
             self._write(_CLEAR_LINE)
 
     def _write(self, text: str) -> None:

@@ -129,7 +129,7 @@ class Canvas:
         }
         self._previous_handlers = {number: signal.signal(number, handler) for number, handler in handlers.items()}
         if self._keyboard is not None:
-            self._keyboard.begin()
+            self._keyboard.enter_cbreak_mode()
         self._write(self._enter_sequence)
         return self
 
@@ -166,7 +166,7 @@ class Canvas:
         os.kill(os.getpid(), number)
         signal.signal(number, self._on_suspend_signal)
         if self._keyboard is not None:
-            self._keyboard.begin()
+            self._keyboard.enter_cbreak_mode()
             self._keyboard.wake()
         os.write(descriptor, (self._enter_sequence + self._frame).encode())
 

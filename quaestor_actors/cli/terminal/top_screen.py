@@ -13,7 +13,13 @@ from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.hosts.selector import qualify_with_host
 from quaestor_actors.operations.views.listing import OutputListing, render_line, render_table
-from quaestor_actors.operations.views.text import ELLIPSIS, escape_unprintable, format_state, measure_width, truncate
+from quaestor_actors.operations.views.text import (
+    ELLIPSIS,
+    escape_unprintable,
+    format_state,
+    measure_display_width,
+    truncate,
+)
 from quaestor_actors.operations.views.top import SortBy, TopRow
 from quaestor_actors.operations.views.wrapping import strip_colours, wrap_coloured_line
 
@@ -25,7 +31,7 @@ COMMANDS_BY_KEY = {
     "d": MemberCommand.DRAIN,
 }
 
-HELP = """\
+HELP_TEXT = """\
 ↑ ↓, j k     select a member; also page up, page down, home and end
 enter        its log, which follows new lines; ↑ scrolls back
 e            why it is in its state, and what to do
@@ -47,10 +53,10 @@ MAX_FOOTER_LINES = 3
 """The maximum height of the footer, which shows a command's outcome or a member's full reason."""
 
 _ADVICE_TITLE = "what to do"
-_INVERSE, _NORMAL = "\x1b[7m", "\x1b[0m"
-_LINE_KEYS = {"up": -1, "k": -1, "down": 1, "j": 1}
-_PAGE_KEYS = {"page up": -1, "b": -1, "page down": 1, " ": 1}
-_JUMP_KEYS = {"home": -1, "g": -1, "end": 1, "G": 1}
+_INVERSE_VIDEO, _NORMAL_VIDEO = "\x1b[7m", "\x1b[0m"
+_LINE_STEP_BY_KEY = {"up": -1, "k": -1, "down": 1, "j": 1}
+_PAGE_STEP_BY_KEY = {"page up": -1, "b": -1, "page down": 1, " ": 1}
+_JUMP_DIRECTION_BY_KEY = {"home": -1, "g": -1, "end": 1, "G": 1}
 _BACK_KEYS = frozenset({"q", "escape", "enter", "left"})
 _MEMBER_KEY_HINTS = ("↑↓ select", "enter log", "e why", "r restart", "s stop", "a start", "d drain", "? help", "q quit")
 _TEXT_KEY_HINTS = ("↑↓ scroll", "end newest", "r restart", "s stop", "a start", "d drain", "q back")
@@ -68,7 +74,7 @@ _HINT_DROP_ORDER = (
 """The order in which a narrow terminal drops the key hints."""
 
 
-class Page(StrEnum):
+class TopPage(StrEnum):
     """The pages that `quaestor top` can display."""
 
     MEMBERS = "members"
@@ -92,7 +98,7 @@ class TextRow(NamedTuple):
     """One screen row of a text whose long lines are wrapped."""
 
     line: int
-    part: int
+    wrap_index: int
     """The index of this row among the rows of its wrapped line, starting at 0."""
     text: str
 
@@ -101,15 +107,15 @@ class TextRow(NamedTuple):
 class TopState:
     """The state of the user interface: sort order, selection, page and pending command."""
 
-    order: SortBy = SortBy.WRONG
+    sort_order: SortBy = SortBy.WRONG
     selected_member: str | None = None
     """The name of the selected member, such as `Worker/2@a3`, or None for the first member."""
-    page: Page = Page.MEMBERS
+    page: TopPage = TopPage.MEMBERS
     scroll_position: tuple[int, int] | None = None
     """The line number and wrap index of a text page's top row, or None to follow the end of the text."""
     pending_command: MemberCommand | None = None
     """The command that the user has chosen and is asked to confirm."""
-    message: str = ""
+    status_message: str = ""
     """The progress or the outcome of the last command."""
     is_message_final: bool = True
     """Whether the status message will no longer change, so that the next key press removes it."""
@@ -145,57 +151,57 @@ def handle_key(state: TopState, key: str, viewport: Viewport) -> tuple[TopState,
     The key is a character or a name such as `page up`.
     """
     if state.is_message_final:
-        state = replace(state, message="")
+        state = replace(state, status_message="")
     if state.pending_command is not None:
         # Any key but y leaves everything as it is: the question may come as a surprise.
         return (state, KeyEffect.COMMAND) if key == "y" else (replace(state, pending_command=None), KeyEffect.NOTHING)
     match state.page:
-        case Page.HELP:
-            return replace(state, page=Page.MEMBERS), KeyEffect.NOTHING
-        case Page.LOG | Page.WHY if key in _BACK_KEYS:
-            return replace(state, page=Page.MEMBERS, scroll_position=None), KeyEffect.NOTHING
-        case Page.LOG | Page.WHY if key not in COMMANDS_BY_KEY:
+        case TopPage.HELP:
+            return replace(state, page=TopPage.MEMBERS), KeyEffect.NOTHING
+        case TopPage.LOG | TopPage.WHY if key in _BACK_KEYS:
+            return replace(state, page=TopPage.MEMBERS, scroll_position=None), KeyEffect.NOTHING
+        case TopPage.LOG | TopPage.WHY if key not in COMMANDS_BY_KEY:
             return replace(state, scroll_position=_compute_scroll_position(state, key, viewport)), KeyEffect.NOTHING
-        case Page.MEMBERS if key == "q":
+        case TopPage.MEMBERS if key == "q":
             return state, KeyEffect.QUIT
-        case Page.MEMBERS if key in {"?", "h"}:
-            return replace(state, page=Page.HELP), KeyEffect.NOTHING
-        case Page.MEMBERS if key in SORT_ORDERS_BY_KEY:
-            return replace(state, order=SORT_ORDERS_BY_KEY[key]), KeyEffect.NOTHING
+        case TopPage.MEMBERS if key in {"?", "h"}:
+            return replace(state, page=TopPage.HELP), KeyEffect.NOTHING
+        case TopPage.MEMBERS if key in SORT_ORDERS_BY_KEY:
+            return replace(state, sort_order=SORT_ORDERS_BY_KEY[key]), KeyEffect.NOTHING
     return _handle_member_key(state, key, viewport), KeyEffect.NOTHING
 
 
 def _handle_member_key(state: TopState, key: str, viewport: Viewport) -> TopState:
     """Return the state after a key that concerns the selected member."""
-    selected = resolve_selection(state, viewport.members) if state.page is Page.MEMBERS else state.selected_member
+    selected = resolve_selection(state, viewport.members) if state.page is TopPage.MEMBERS else state.selected_member
     if selected is None:
         return state
     if key in COMMANDS_BY_KEY:
         return replace(state, selected_member=selected, pending_command=COMMANDS_BY_KEY[key])
     if key == "enter":
-        return replace(state, selected_member=selected, page=Page.LOG, scroll_position=None)
+        return replace(state, selected_member=selected, page=TopPage.LOG, scroll_position=None)
     if key == "e":
-        return replace(state, selected_member=selected, page=Page.WHY, scroll_position=(0, 0))
-    if step := _compute_step(key, viewport):
+        return replace(state, selected_member=selected, page=TopPage.WHY, scroll_position=(0, 0))
+    if step := _compute_rows_to_move(key, viewport):
         place = min(max(0, viewport.members.index(selected) + step), len(viewport.members) - 1)
         return replace(state, selected_member=viewport.members[place])
     return state
 
 
-def _compute_step(key: str, viewport: Viewport) -> int:
+def _compute_rows_to_move(key: str, viewport: Viewport) -> int:
     """Return the number of rows by which a key moves the selection or scrolls the text, or 0."""
     everything = len(viewport.members) + len(viewport.rows)
     return (
-        _LINE_KEYS.get(key, 0)
-        + _PAGE_KEYS.get(key, 0) * max(1, viewport.page_size - 1)
-        + _JUMP_KEYS.get(key, 0) * everything
+        _LINE_STEP_BY_KEY.get(key, 0)
+        + _PAGE_STEP_BY_KEY.get(key, 0) * max(1, viewport.page_size - 1)
+        + _JUMP_DIRECTION_BY_KEY.get(key, 0) * everything
     )
 
 
 def _compute_scroll_position(state: TopState, key: str, viewport: Viewport) -> tuple[int, int] | None:
     last = max(0, len(viewport.rows) - viewport.page_size)
-    place = min(max(0, find_top_row(state, viewport) + _compute_step(key, viewport)), last)
-    if not viewport.rows or (place == last and state.page is Page.LOG):
+    place = min(max(0, find_top_row(state, viewport) + _compute_rows_to_move(key, viewport)), last)
+    if not viewport.rows or (place == last and state.page is TopPage.LOG):
         return None
     return viewport.rows[place][:2]
 
@@ -237,10 +243,10 @@ def render_bottom_line(state: TopState, width: int) -> str:
         return truncate("Ctrl+C ends this", width)
     if state.pending_command is not None:
         question = f"{state.pending_command.value} {state.selected_member}? y: yes, any other key: no"
-        return f"{_INVERSE}{truncate(question, width)}{_NORMAL}"
-    if state.page is Page.HELP:
+        return f"{_INVERSE_VIDEO}{truncate(question, width)}{_NORMAL_VIDEO}"
+    if state.page is TopPage.HELP:
         return truncate("any key: back to the members", width)
-    keys = list(_MEMBER_KEY_HINTS if state.page is Page.MEMBERS else _TEXT_KEY_HINTS)
+    keys = list(_MEMBER_KEY_HINTS if state.page is TopPage.MEMBERS else _TEXT_KEY_HINTS)
     for key in _HINT_DROP_ORDER:
         if len("  ".join(keys)) > width and key in keys:
             keys.remove(key)
@@ -268,18 +274,18 @@ def render_members_page(
     selected = resolve_selection(state, members)
     table = render_table(listing.columns, listing.rows, width=None if is_wide else width, has_colours=has_colours)
     titles, *rows = table or [""]
-    foot = _wrap_footer(state.message, width)
+    foot = _wrap_footer(state.status_message, width)
     place = 0
     if selected is not None:
         place = members.index(selected)
         plain = strip_colours(rows[place])
         line = wrap_coloured_line(plain, width)[0]
-        rows[place] = f"{_INVERSE}{line}{' ' * (width - measure_width(line))}{_NORMAL}"
+        rows[place] = f"{_INVERSE_VIDEO}{line}{' ' * (width - measure_display_width(line))}{_NORMAL_VIDEO}"
         if (line != plain or line.endswith(ELLIPSIS)) and not foot:
             foot = _format_full_reason(listing.rows[place], now, width)
     # The titles, an empty line above them, and the keys.
     spare = height - 3 - min(len(rows), MIN_TABLE_ROWS)
-    foot = foot[: max(1 if state.message else 0, spare - len(listing.header_lines) - 1)]
+    foot = foot[: max(1 if state.status_message else 0, spare - len(listing.header_lines) - 1)]
     head = listing.header_lines[: max(0, spare - len(foot) - 1)]
     page_size = max(1, height - 3 - len(foot) - len(head) - 1)
     first = max(0, min(place - page_size // 2, len(rows) - page_size))
@@ -315,7 +321,7 @@ def render_text_page(title: str, state: TopState, viewport: Viewport, *, width: 
     rows = [row.text for row in viewport.rows[first : first + viewport.page_size]]
     return _fill_screen(
         [truncate(title, width), "", *rows],
-        [*(_wrap_footer(state.message, width) or [""]), render_bottom_line(state, width)],
+        [*(_wrap_footer(state.status_message, width) or [""]), render_bottom_line(state, width)],
         height,
     )
 
@@ -334,7 +340,7 @@ def move_advice_to_top(lines: list[str]) -> list[str]:
 def render_help_page(state: TopState, *, width: int, height: int) -> list[str]:
     """Render the help page, which explains all keys and columns, as lines that fill the screen."""
     return _fill_screen(
-        [truncate(line, width) for line in HELP.splitlines()], [render_bottom_line(state, width)], height
+        [truncate(line, width) for line in HELP_TEXT.splitlines()], [render_bottom_line(state, width)], height
     )
 
 

@@ -18,7 +18,7 @@ from quaestor_actors.operations.views.listing import OutputFormat, OutputListing
 ListingFetcher = Callable[[], OutputListing[Any]]
 
 
-def watch(
+def watch_listing(
     fetch_listing: ListingFetcher, form: OutputFormat, *, interval_s: float, screen: Callable[[], Screen]
 ) -> NoReturn:
     """Print a listing repeatedly, redrawing it in place on a terminal and appending it elsewhere.
@@ -34,7 +34,7 @@ def watch(
         KeyboardInterrupt: Ctrl+C.
     """
     first = fetch_listing()
-    if screen().is_terminal and form.is_for_people:
+    if screen().is_terminal and form.is_human_readable:
         _watch_in_place(first, fetch_listing, form, interval_s=interval_s, screen=screen)
     _watch_by_appending(first, fetch_listing, form, interval_s=interval_s, screen=screen)
 
@@ -82,7 +82,7 @@ def _watch_by_appending(
             outage.report_recovered()
             size = screen()
             text = render_listing(listing, form, width=size.width, has_colours=size.has_colours, is_compact=True)
-            if form.is_for_people:
+            if form.is_human_readable:
                 text = _append_remarks(text, listing, size.width)
             click.echo(_add_separator(text, form), color=size.has_colours)
         time.sleep(interval_s)
@@ -103,7 +103,7 @@ def _add_separator(text: str, form: OutputFormat) -> str:
 
     Other formats get none.
     """
-    if form.is_for_people:
+    if form.is_human_readable:
         return f"{datetime.now().astimezone().isoformat(timespec='seconds')}\n{text}\n"
     return f"{text}\n" if form is OutputFormat.TSV else text
 

@@ -22,10 +22,17 @@ import grpc
 
 from quaestor_actors.client.aio.balancers import Balancers
 from quaestor_actors.client.aio.calls import FailedCall, ReadAheadCall
-from quaestor_actors.client.balanced_channel import Options
+from quaestor_actors.client.balanced_channel import GrpcChannelOptions
 from quaestor_actors.client.connections import CHANNEL_OPTIONS, ChannelPool
 from quaestor_actors.client.errors import ClientError
-from quaestor_actors.client.routing import REDISCOVERY_DELAY_S, AskBalancer, CallTry, RetryBudget, Router, UsualDuration
+from quaestor_actors.client.routing import (
+    REDISCOVERY_DELAY_S,
+    AskBalancerStep,
+    CallAttempt,
+    CallRouter,
+    DurationEstimate,
+    RetryBudget,
+)
 from quaestor_actors.client.service_location import ServiceLocation
 
 
@@ -34,7 +41,7 @@ def balanced_channel(  # noqa: PLR0913 - those of gRPC's channels, and a few of 
     balancers: Balancers,
     *,
     credentials: grpc.ChannelCredentials | None = None,
-    options: Options = (),
+    options: GrpcChannelOptions = (),
     compression: grpc.Compression | None = None,
     interceptors: Sequence[grpc.aio.ClientInterceptor] | None = None,
     max_tries: int = 3,
@@ -61,8 +68,8 @@ def balanced_channel(  # noqa: PLR0913 - those of gRPC's channels, and a few of 
         return grpc.aio.secure_channel(location.address, credentials, options=all_options, compression=compression)
 
     connections = ChannelPool(connect, idle_s=idle_s)
-    router = Router(service, balancers.watches, connections, stick_s=stick_s, may_skip_balancer=xds)
-    return _BalancedChannel(AsyncCaller(router, balancers, max_tries=max_tries), interceptors or ())
+    router = CallRouter(service, balancers.watches, connections, stick_s=stick_s, may_skip_balancer=xds)
+    return _BalancedChannel(AsyncCallRouter(router, balancers, max_tries=max_tries), interceptors or ())
 
 
 class _BalancedChannel(grpc.aio.Channel):
@@ -71,32 +78,34 @@ class _BalancedChannel(grpc.aio.Channel):
     Calls start on `_entry_channel`, which never connects.
     """
 
-    def __init__(self, caller: AsyncCaller, interceptors: Sequence[grpc.aio.ClientInterceptor]) -> None:
+    def __init__(self, caller: AsyncCallRouter, interceptors: Sequence[grpc.aio.ClientInterceptor]) -> None:
         self._router = caller.router
         all_interceptors = [*interceptors, *_make_interceptors(caller)]
         self._entry_channel = grpc.aio.insecure_channel("localhost:0", interceptors=all_interceptors)
-        self._calls = _LiveCalls()
+        self._call_tracker = _ChannelCallTracker()
 
     def unary_unary(self, method: str, *serializers: Any, **named: Any) -> Any:
-        return _BalancedMethod(self._calls, self._entry_channel.unary_unary(method), "unary_unary", serializers, named)
+        return _BalancedMethod(
+            self._call_tracker, self._entry_channel.unary_unary(method), "unary_unary", serializers, named
+        )
 
     def unary_stream(self, method: str, *serializers: Any, **named: Any) -> Any:
         return _BalancedMethod(
-            self._calls, self._entry_channel.unary_stream(method), "unary_stream", serializers, named
+            self._call_tracker, self._entry_channel.unary_stream(method), "unary_stream", serializers, named
         )
 
     def stream_unary(self, method: str, *serializers: Any, **named: Any) -> Any:
         return _BalancedMethod(
-            self._calls, self._entry_channel.stream_unary(method), "stream_unary", serializers, named
+            self._call_tracker, self._entry_channel.stream_unary(method), "stream_unary", serializers, named
         )
 
     def stream_stream(self, method: str, *serializers: Any, **named: Any) -> Any:
         return _BalancedMethod(
-            self._calls, self._entry_channel.stream_stream(method), "stream_stream", serializers, named
+            self._call_tracker, self._entry_channel.stream_stream(method), "stream_stream", serializers, named
         )
 
     def get_state(self, try_to_connect: bool = False) -> grpc.ChannelConnectivity:  # noqa: FBT001, FBT002 - gRPC's signature
-        if self._calls.is_closed:
+        if self._call_tracker.is_closed:
             return grpc.ChannelConnectivity.SHUTDOWN
         if try_to_connect:
             self._router.watch.keep_active(time.monotonic())
@@ -114,8 +123,8 @@ class _BalancedChannel(grpc.aio.Channel):
 
     async def close(self, grace: float | None = None) -> None:
         # Some calls may have no location yet, so the connections do not know all of them.
-        await self._calls.close(grace)
-        await asyncio.gather(*(channel.close() for channel in self._router.connections.close_and_remove_all()))
+        await self._call_tracker.close(grace)
+        await asyncio.gather(*(channel.close() for channel in self._router.connections.close_and_pop_channels()))
         await self._entry_channel.close()
 
     async def __aenter__(self) -> Self:
@@ -127,7 +136,7 @@ class _BalancedChannel(grpc.aio.Channel):
         await self.close()
 
 
-class _LiveCalls:
+class _ChannelCallTracker:
     """Holds weak references to a channel's calls, so that closing the channel can cancel them."""
 
     def __init__(self) -> None:
@@ -154,16 +163,21 @@ class _BalancedMethod:
     """The callable for a unary or streaming method of a balanced channel, like gRPC's multi-callable."""
 
     def __init__(
-        self, calls: _LiveCalls, entry_method: Any, kind: str, serializers: tuple[Any, ...], named: dict[str, Any]
+        self,
+        calls: _ChannelCallTracker,
+        entry_method: Any,
+        kind: str,
+        serializers: tuple[Any, ...],
+        named: dict[str, Any],
     ) -> None:
-        self._calls = calls
+        self._call_tracker = calls
         self._entry_method = entry_method
-        self._kind = kind
+        self._method_kind = kind
         self._serializers = serializers
         self._keyword_arguments = named
 
     def __call__(self, *request: Any, compression: grpc.Compression | None = None, **options: Any) -> Any:
-        if self._calls.is_closed:
+        if self._call_tracker.is_closed:
             raise grpc.aio.UsageError("Channel is closed.")
         # The call's task copies the context.
         token = _CALL_CONTEXT.set(_CallContext(self, compression))
@@ -171,19 +185,19 @@ class _BalancedMethod:
             call = self._entry_method(*request, **options)
         finally:
             _CALL_CONTEXT.reset(token)
-        self._calls.started_calls.add(call)
+        self._call_tracker.started_calls.add(call)
         timeout_s = options.get("timeout")
         # gRPC leaves this method out of intercepted calls.
         call.time_remaining = partial(_compute_remaining_s, None if timeout_s is None else time.monotonic() + timeout_s)
         return call
 
-    def bind(self, channel: grpc.aio.Channel, name: str | bytes) -> Any:
+    def bind_to_channel(self, channel: grpc.aio.Channel, name: str | bytes) -> Any:
         """Return gRPC's own callable for the named method on a location's channel.
 
         The name is the one that the interceptors have passed on.
         """
         text = name.decode() if isinstance(name, bytes) else name
-        return getattr(channel, self._kind)(text, *self._serializers, **self._keyword_arguments)
+        return getattr(channel, self._method_kind)(text, *self._serializers, **self._keyword_arguments)
 
 
 class _CallContext(NamedTuple):
@@ -200,10 +214,10 @@ def _compute_remaining_s(deadline: float | None) -> float | None:
     return None if deadline is None else max(0.0, deadline - time.monotonic())
 
 
-class AsyncCaller:
+class AsyncCallRouter:
     """Makes asyncio calls at the locations that the router chooses, with retries."""
 
-    def __init__(self, router: Router[grpc.aio.Channel], balancers: Balancers, *, max_tries: int) -> None:
+    def __init__(self, router: CallRouter[grpc.aio.Channel], balancers: Balancers, *, max_tries: int) -> None:
         """Store the router, the balancers, and the maximum number of tries of a call.
 
         The maximum applies to calls without a stream of requests.
@@ -211,35 +225,35 @@ class AsyncCaller:
         self.router = router
         self._balancers = balancers
         self._max_tries = max_tries
-        self._durations_by_method: defaultdict[str | bytes, UsualDuration] = defaultdict(UsualDuration)
+        self._durations_by_method: defaultdict[str | bytes, DurationEstimate] = defaultdict(DurationEstimate)
         self._cleanup_tasks: set[asyncio.Task[None]] = set()
 
     async def call_unary_unary(self, details: grpc.aio.ClientCallDetails, request: Any) -> Any:
         """Make a unary call with retries, and return the finished call object."""
-        attempts = _make_attempts(
+        attempts = _make_retry_budget(
             details, max_tries=self._max_tries, usual_duration=self._durations_by_method[details.method]
         )
         while True:
             try:
-                attempt, code = await self._route(attempts), None
+                attempt, code = await self._route_next_attempt(attempts), None
             except ClientError as error:
                 return FailedCall(error)
             try:
-                call = _start_try(details, attempt, attempts, request)
+                call = _start_attempt(details, attempt, attempts, request)
                 await call
             except grpc.aio.AioRpcError as error:
                 code = error.code()
-                if not attempts.may_try_again(code, error.details(), attempt.connection.location):
+                if not attempts.should_retry_after_failure(code, error.details(), attempt.connection.location):
                     return call
             else:
                 code = grpc.StatusCode.OK
                 return call
             finally:
-                self.router.end_try(attempt, code, attempts.usual_duration)
+                self.router.end_attempt(attempt, code, attempts.usual_duration)
 
     async def call_unary_stream(self, details: grpc.aio.ClientCallDetails, request: Any) -> Any:
         """Start a server-streaming call with retries, and return it once it has output or has ended."""
-        attempts = _make_attempts(details, max_tries=self._max_tries)
+        attempts = _make_retry_budget(details, max_tries=self._max_tries)
         while True:
             try:
                 call, location = await self._start_stream(details, attempts, request)
@@ -249,7 +263,7 @@ class AsyncCaller:
                 # Without any metadata, it is not known yet whether a server has answered.
                 return call if await call.initial_metadata() else ReadAheadCall(call, [await call.read()])
             except grpc.aio.AioRpcError as error:
-                if not attempts.may_try_again(error.code(), error.details(), location):
+                if not attempts.should_retry_after_failure(error.code(), error.details(), location):
                     # Not the call itself: after `read`, gRPC does not allow iteration.
                     return ReadAheadCall(call, [], error)
             except BaseException:
@@ -262,20 +276,20 @@ class AsyncCaller:
         It is tried only once, because an attempt uses up the stream of requests.
         """
         try:
-            call, _ = await self._start_stream(details, _make_attempts(details, max_tries=1), requests)
+            call, _ = await self._start_stream(details, _make_retry_budget(details, max_tries=1), requests)
         except ClientError as error:
             return FailedCall(error)
         return call
 
-    async def _route(self, attempts: RetryBudget) -> CallTry[grpc.aio.Channel]:
+    async def _route_next_attempt(self, attempts: RetryBudget) -> CallAttempt[grpc.aio.Channel]:
         """Choose the location of a call's next attempt, asking balancers or waiting as needed."""
-        for channel in self.router.connections.remove_unused(time.monotonic()):
+        for channel in self.router.connections.remove_unused_channels(time.monotonic()):
             await channel.close()
         steps = self.router.route(attempts)
         try:
             step = next(steps)
             while True:
-                if not isinstance(step, AskBalancer):
+                if not isinstance(step, AskBalancerStep):
                     await _wait_for_future(step.seconds, step.until)
                     step = next(steps)
                     continue
@@ -286,36 +300,36 @@ class AsyncCaller:
                 else:
                     step = steps.send(found)
         except StopIteration as stop:
-            attempt: CallTry[grpc.aio.Channel] = stop.value
+            attempt: CallAttempt[grpc.aio.Channel] = stop.value
             return attempt
 
     async def _start_stream(
         self, details: grpc.aio.ClientCallDetails, attempts: RetryBudget, request: Any
     ) -> tuple[Any, ServiceLocation]:
-        attempt = await self._route(attempts)
+        attempt = await self._route_next_attempt(attempts)
         try:
-            call = _start_try(details, attempt, attempts, request)
+            call = _start_attempt(details, attempt, attempts, request)
         except BaseException:
-            self.router.end_try(attempt, None)
+            self.router.end_attempt(attempt, None)
             raise
-        call.add_done_callback(partial(self._end_stream, attempt))
+        call.add_done_callback(partial(self._on_stream_done, attempt))
         return call, attempt.connection.location
 
-    def _end_stream(self, attempt: CallTry[grpc.aio.Channel], call: Any) -> None:
+    def _on_stream_done(self, attempt: CallAttempt[grpc.aio.Channel], call: Any) -> None:
         if call.cancelled():
-            self.router.end_try(attempt, None)
+            self.router.end_attempt(attempt, None)
             return
 
         async def end() -> None:
-            self.router.end_try(attempt, await call.code())
+            self.router.end_attempt(attempt, await call.code())
 
         cleanup_task = asyncio.create_task(end())
         self._cleanup_tasks.add(cleanup_task)
         cleanup_task.add_done_callback(self._cleanup_tasks.discard)
 
 
-def _make_attempts(
-    details: grpc.aio.ClientCallDetails, *, max_tries: int, usual_duration: UsualDuration | None = None
+def _make_retry_budget(
+    details: grpc.aio.ClientCallDetails, *, max_tries: int, usual_duration: DurationEstimate | None = None
 ) -> RetryBudget:
     return RetryBudget(
         max_tries=max_tries,
@@ -326,15 +340,15 @@ def _make_attempts(
     )
 
 
-def _start_try(
-    details: grpc.aio.ClientCallDetails, attempt: CallTry[grpc.aio.Channel], attempts: RetryBudget, request: Any
+def _start_attempt(
+    details: grpc.aio.ClientCallDetails, attempt: CallAttempt[grpc.aio.Channel], attempts: RetryBudget, request: Any
 ) -> Any:
     """Start the gRPC call for one attempt at its location.
 
     It does not get `wait_for_ready`, because it would wait for one location while others are ready.
     """
     method, compression = _CALL_CONTEXT.get()
-    return method.bind(attempt.connection.channel, details.method)(
+    return method.bind_to_channel(attempt.connection.channel, details.method)(
         request,
         timeout=attempts.compute_remaining_s(attempt.began_at),
         metadata=details.metadata,
@@ -354,7 +368,7 @@ async def _wait_for_future(seconds: float, until: Future[None] | None) -> None:
         waiter.cancel()
 
 
-def _make_interceptors(caller: AsyncCaller) -> list[grpc.aio.ClientInterceptor]:
+def _make_interceptors(caller: AsyncCallRouter) -> list[grpc.aio.ClientInterceptor]:
     """Return one routing interceptor for each kind of gRPC method.
 
     gRPC does not accept one object for several kinds.
@@ -368,33 +382,33 @@ def _make_interceptors(caller: AsyncCaller) -> list[grpc.aio.ClientInterceptor]:
 
 
 class _RoutingInterceptor:
-    def __init__(self, caller: AsyncCaller) -> None:
-        self._caller = caller
+    def __init__(self, caller: AsyncCallRouter) -> None:
+        self._call_router = caller
 
 
 class _UnaryUnaryInterceptor(_RoutingInterceptor, grpc.aio.UnaryUnaryClientInterceptor):
     async def intercept_unary_unary(
         self, _continuation: Any, client_call_details: grpc.aio.ClientCallDetails, request: Any
     ) -> Any:
-        return await self._caller.call_unary_unary(client_call_details, request)
+        return await self._call_router.call_unary_unary(client_call_details, request)
 
 
 class _UnaryStreamInterceptor(_RoutingInterceptor, grpc.aio.UnaryStreamClientInterceptor):
     async def intercept_unary_stream(
         self, _continuation: Any, client_call_details: grpc.aio.ClientCallDetails, request: Any
     ) -> Any:
-        return await self._caller.call_unary_stream(client_call_details, request)
+        return await self._call_router.call_unary_stream(client_call_details, request)
 
 
 class _StreamUnaryInterceptor(_RoutingInterceptor, grpc.aio.StreamUnaryClientInterceptor):
     async def intercept_stream_unary(
         self, _continuation: Any, client_call_details: grpc.aio.ClientCallDetails, request_iterator: Any
     ) -> Any:
-        return await self._caller.call_with_request_stream(client_call_details, request_iterator)
+        return await self._call_router.call_with_request_stream(client_call_details, request_iterator)
 
 
 class _StreamStreamInterceptor(_RoutingInterceptor, grpc.aio.StreamStreamClientInterceptor):
     async def intercept_stream_stream(
         self, _continuation: Any, client_call_details: grpc.aio.ClientCallDetails, request_iterator: Any
     ) -> Any:
-        return await self._caller.call_with_request_stream(client_call_details, request_iterator)
+        return await self._call_router.call_with_request_stream(client_call_details, request_iterator)

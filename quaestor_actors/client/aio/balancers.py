@@ -16,7 +16,7 @@ import grpc
 
 from quaestor_actors.client.balancers import choose_location, validate_addresses
 from quaestor_actors.client.connections import CHANNEL_OPTIONS, ChannelPool
-from quaestor_actors.client.rotation import BalancerRotation, FailoverRequest
+from quaestor_actors.client.rotation import BalancerFailover, BalancerRotation
 from quaestor_actors.client.service_location import ServiceLocation, parse_locations
 from quaestor_actors.client.service_watch import ServiceWatches
 from quaestor_actors.client.xds import XdsTarget, build_xds_target
@@ -79,7 +79,7 @@ class Balancers:
         The arguments and errors are those of the synchronous class.
         """
         request = DiscoverServicesRequest(scope=self._scope, service_name=service, max_count=1 + len(avoid))
-        response = await self._ask_with_failover(partial(_ask_for_best, request), timeout_s)
+        response = await self._ask_with_failover(partial(_request_best_locations, request), timeout_s)
         return choose_location(parse_locations(response), service=service, scope=self._scope, avoid=avoid)
 
     async def discover(
@@ -116,12 +116,12 @@ class Balancers:
 
     def has_lost(self, target: XdsTarget) -> bool:
         """Return whether the balancer that serves an xDS target has had an outage since it was found."""
-        return self._rotation.count_outages(target.balancer) != target.losses
+        return self._rotation.count_outages(target.balancer) != target.balancer_outage_count
 
     async def close(self) -> None:
         """Close the connections to the balancers. Pending requests fail."""
         await asyncio.to_thread(self.watches.close)
-        for channel, _ in self._connections.close_and_remove_all():
+        for channel, _ in self._connections.close_and_pop_channels():
             await channel.close()
 
     async def __aenter__(self) -> Self:
@@ -136,15 +136,15 @@ class Balancers:
         self, ask: Callable[[Any, float], Awaitable[DiscoverServicesResponse]], timeout_s: float | None
     ) -> DiscoverServicesResponse:
         now = time.monotonic()
-        for channel, _ in self._connections.remove_unused(now):
+        for channel, _ in self._connections.remove_unused_channels(now):
             await channel.close()
-        question = FailoverRequest(
+        question = BalancerFailover(
             addresses=self._addresses,
             rotation=self._rotation,
             timeout_s=self._timeout_s,
             deadline=math.inf if timeout_s is None else now + timeout_s,
         )
-        for number in self._rotation.choose_order(now):
+        for number in self._rotation.choose_balancer_order(now):
             limit_s = question.start_attempt(time.monotonic())
             connection = self._connections.acquire(self._addresses[number])
             try:
@@ -160,7 +160,9 @@ class Balancers:
         raise question.build_final_error(time.monotonic())
 
 
-async def _ask_for_best(request: DiscoverServicesRequest, stub: Any, limit_s: float) -> DiscoverServicesResponse:
+async def _request_best_locations(
+    request: DiscoverServicesRequest, stub: Any, limit_s: float
+) -> DiscoverServicesResponse:
     """Ask a balancer for the best locations, and for any locations if it names none.
 
     Only locations that report their load have a rank.

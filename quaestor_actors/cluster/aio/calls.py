@@ -100,7 +100,7 @@ class _CallForwarder:
             context.add_done_callback(lambda _: sending.cancel())
         # A client that has gone may leave this function at a `yield`, where nothing would end the call.
         context.add_done_callback(lambda _: leader_call.cancel())
-        end = _LeaderStatus(leader_call)
+        end = _LeaderCallStatus(leader_call)
         with suppress(grpc.aio.AioRpcError):
             await context.send_initial_metadata(tuple(await leader_call.initial_metadata()))
             async for response in leader_call:
@@ -122,7 +122,7 @@ async def _relay_requests(requests: AsyncIterator[Any], leader_call: Any) -> Non
         await leader_call.done_writing()
 
 
-class _LeaderStatus:
+class _LeaderCallStatus:
     """The status with which the leader ends a call.
 
     If the leader ends it before all requests were sent, grpc.aio may put a status of its own in the place of this one.
@@ -130,24 +130,31 @@ class _LeaderStatus:
 
     def __init__(self, leader_call: Any) -> None:
         self._status: tuple[grpc.StatusCode, str, tuple[Any, ...]] = (*_SEND_FAILED_STATUS, ())
-        self._is_known = asyncio.Event()
+        self._status_known_event = asyncio.Event()
         # It is called at each change of the status.
         leader_call.add_done_callback(self._record_status)
 
     def _record_status(self, leader_call: Any) -> None:
-        code, details = _get_ready_result(leader_call.code()), _get_ready_result(leader_call.details())
-        if (code, details) != _SEND_FAILED_STATUS and not self._is_known.is_set():
-            self._status = code, details or "", tuple(_get_ready_result(leader_call.trailing_metadata()) or ())
-            self._is_known.set()
+        code, details = (
+            _run_coroutine_without_waiting(leader_call.code()),
+            _run_coroutine_without_waiting(leader_call.details()),
+        )
+        if (code, details) != _SEND_FAILED_STATUS and not self._status_known_event.is_set():
+            self._status = (
+                code,
+                details or "",
+                tuple(_run_coroutine_without_waiting(leader_call.trailing_metadata()) or ()),
+            )
+            self._status_known_event.set()
 
     async def wait_for_status(self) -> tuple[grpc.StatusCode, str, tuple[Any, ...]]:
         """Wait for the status of the forwarded call, and return its code, details and trailers."""
         with suppress(TimeoutError):
-            await asyncio.wait_for(self._is_known.wait(), STATUS_TIMEOUT_S)
+            await asyncio.wait_for(self._status_known_event.wait(), STATUS_TIMEOUT_S)
         return self._status
 
 
-def _get_ready_result(coroutine: Coroutine[Any, Any, T]) -> T:
+def _run_coroutine_without_waiting(coroutine: Coroutine[Any, Any, T]) -> T:
     """Return the result of a coroutine that has nothing to wait for."""
     try:
         coroutine.send(None)

@@ -12,22 +12,22 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self
 
 from quaestor_actors.cluster.aio.events import EventIterator
-from quaestor_actors.cluster.aio.leading import TermCancellation
+from quaestor_actors.cluster.aio.leading import CancelOnTermEnd
 from quaestor_actors.cluster.aio.term import Term
-from quaestor_actors.cluster.aio.waiting import ask, wait_until
+from quaestor_actors.cluster.aio.waiting import ask_daemon, wait_until
 from quaestor_actors.cluster.cluster import JOIN_TIMEOUT_S, LEAVE_TIMEOUT_S
 from quaestor_actors.cluster.control_socket import find_peers_directory
 from quaestor_actors.cluster.errors import ClusterError
 from quaestor_actors.cluster.join_request import Etcd, Service, build_join_request
 from quaestor_actors.cluster.log import get_logger
-from quaestor_actors.cluster.member import ANSWER_GRACE_S, ANSWER_TIMEOUT_S, BaseCluster
+from quaestor_actors.cluster.member import ANSWER_GRACE_PERIOD_S, ANSWER_TIMEOUT_S, BaseCluster
 from quaestor_actors.cluster.membership import GroupMembership
 from quaestor_actors.cluster.peer import Event, LeaderChanged
 from quaestor_actors.cluster.term import validate_value_key
 from quaestor_actors.cluster.terms import LeaderWork, TermState, describe_work_failure
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.aio.replies import Handler, HandlerTasks
+    from quaestor_actors.cluster.aio.replies import Handler, MessageHandlerTasks
     from quaestor_actors.cluster.aio.state import State
 
 # Messages and states are imported where they are used, so that other members start sooner.
@@ -85,7 +85,7 @@ class Cluster(BaseCluster):
         self._hooks = (on_start, on_leader_changed, on_stop)
         self._hooks_task: asyncio.Task[None] | None = None
         self._on_message = on_message
-        self._handler_tasks: HandlerTasks | None = None
+        self._handler_tasks: MessageHandlerTasks | None = None
 
     async def join(self) -> Self:
         """Wait until this process is a member, and return this object.
@@ -97,7 +97,7 @@ class Cluster(BaseCluster):
         membership = self._membership
         try:
             await wait_until(membership, lambda: membership.has_joined, self._timeout_s)
-            membership.check_joined(self._timeout_s)
+            membership.raise_if_not_joined(self._timeout_s)
         except BaseException:
             membership.start_leaving(0.0)
             raise
@@ -126,20 +126,20 @@ class Cluster(BaseCluster):
         Raises:
             ClusterError: this process leaves the group, or is no member.
         """
-        begun = await self._begin_work(exits=exits)
+        begun = await self._wait_and_begin_leader_work(exits=exits)
         if begun is None:
             raise ClusterError("this process leaves the group")
-        async with self._run_as_work(*begun) as term:
+        async with self._run_as_leader_work(*begun) as term:
             yield term
 
     @asynccontextmanager
-    async def _run_as_work(self, lead: TermState, work: LeaderWork) -> AsyncIterator[Term]:
+    async def _run_as_leader_work(self, lead: TermState, work: LeaderWork) -> AsyncIterator[Term]:
         """Run an `async with` block as leader work, and cancel it when the term ends."""
-        cancellation, failure = TermCancellation(lead), ""
+        cancellation, failure = CancelOnTermEnd(lead), ""
         try:
-            with self._membership.register_waker(cancellation.wake):
+            with self._membership.register_wakeup_callback(cancellation.schedule_term_check):
                 # The term may have ended before.
-                cancellation.wake()
+                cancellation.schedule_term_check()
                 yield Term(self._membership, lead)
         except BaseException as error:
             if not cancellation.stop_watching() or not isinstance(error, asyncio.CancelledError):
@@ -148,7 +148,7 @@ class Cluster(BaseCluster):
         else:
             cancellation.stop_watching()
         finally:
-            self._membership.end_work(lead, work, failure)
+            self._membership.end_leader_work(lead, work, failure)
 
     async def run_while_leading(self, work: Callable[[Term], Awaitable[object]], *, exits: bool = True) -> None:
         """Call a coroutine function whenever this process begins to lead, until it leaves the group.
@@ -160,8 +160,8 @@ class Cluster(BaseCluster):
             work: the function.
             exits: whether the process ends if the function outlives its term, when another member may lead.
         """
-        while (begun := await self._begin_work(exits=exits)) is not None:
-            async with self._run_as_work(*begun) as term:
+        while (begun := await self._wait_and_begin_leader_work(exits=exits)) is not None:
+            async with self._run_as_leader_work(*begun) as term:
                 await work(term)
             await term.wait()
 
@@ -177,7 +177,7 @@ class Cluster(BaseCluster):
         Raises:
             StoreUnavailableError: etcd does not answer.
         """
-        return (await ask(self._membership, "read", {"key": validate_value_key(key)}))["value"]["value"]
+        return (await ask_daemon(self._membership, "read", {"key": validate_value_key(key)}))["value"]["value"]
 
     def on_message(self, function: Handler) -> Handler:
         """Register the function that handles messages from other members. This also works as a decorator.
@@ -187,10 +187,10 @@ class Cluster(BaseCluster):
 
         Messages may overtake each other, because several are handled at once. For an order, wait for each answer.
         """
-        from quaestor_actors.cluster.aio.replies import HandlerTasks  # noqa: PLC0415
+        from quaestor_actors.cluster.aio.replies import MessageHandlerTasks  # noqa: PLC0415
 
         if self._handler_tasks is None:
-            self._handler_tasks = HandlerTasks(self._membership, function)
+            self._handler_tasks = MessageHandlerTasks(self._membership, function)
         self._handler_tasks.handler = function
         return function
 
@@ -218,8 +218,10 @@ class Cluster(BaseCluster):
     async def _ask_and_wait(self, to: str | None, message: Any, timeout_s: float) -> Any:
         from quaestor_actors.cluster.message_content import decode_content  # noqa: PLC0415
 
-        question = self._build_question(to, message, timeout_s)
-        return decode_content((await ask(self._membership, "ask", question, timeout_s + ANSWER_GRACE_S))["answered"])
+        question = self._build_ask_fields(to, message, timeout_s)
+        return decode_content(
+            (await ask_daemon(self._membership, "ask", question, timeout_s + ANSWER_GRACE_PERIOD_S))["answered"]
+        )
 
     async def state(self, name: str, *, unsafe: bool = False) -> State:
         """Return a dictionary that all members share, once this process has received all of it.
@@ -232,9 +234,9 @@ class Cluster(BaseCluster):
             StoreUnavailableError: etcd does not answer.
             ClusterError: etcd refuses, or may lose data.
         """
-        from quaestor_actors.cluster.aio.state import open_state  # noqa: PLC0415
+        from quaestor_actors.cluster.aio.state import open_shared_state  # noqa: PLC0415
 
-        return await open_state(self._membership, name, unsafe=unsafe)
+        return await open_shared_state(self._membership, name, unsafe=unsafe)
 
     async def hand_over(self, to: str | None = None) -> None:
         """Ask the current leader to step down, and wait until another member leads.
@@ -248,7 +250,7 @@ class Cluster(BaseCluster):
             HandOverError: it has not handed over; the message says why.
             StoreUnavailableError: etcd does not answer.
         """
-        await ask(self._membership, "hand_over", {"to": to})
+        await ask_daemon(self._membership, "hand_over", {"to": to})
 
     async def leave(self, timeout_s: float = LEAVE_TIMEOUT_S) -> None:
         """Leave the group, and wait until `on_stop` has returned. A second call does nothing.
@@ -257,11 +259,11 @@ class Cluster(BaseCluster):
         after the end of the work, so this does not wait.
         """
         end, membership, worker = time.monotonic() + timeout_s, self._membership, id(asyncio.current_task())
-        if not membership.is_over:
+        if not membership.has_ended:
             membership.start_leaving(timeout_s)
             await wait_until(membership, lambda: membership.has_left(worker), timeout_s)
         hooks = self._hooks_task
-        if hooks is None or hooks is asyncio.current_task() or not membership.is_over:
+        if hooks is None or hooks is asyncio.current_task() or not membership.has_ended:
             return
         if hooks.get_loop() is asyncio.get_running_loop():
             await asyncio.wait({hooks}, timeout=max(0.0, end - time.monotonic()))
@@ -274,7 +276,7 @@ class Cluster(BaseCluster):
     ) -> None:
         await self.leave()
 
-    async def _begin_work(self, *, exits: bool) -> tuple[TermState, LeaderWork] | None:
+    async def _wait_and_begin_leader_work(self, *, exits: bool) -> tuple[TermState, LeaderWork] | None:
         """Wait until this process leads and register the current task as its work.
 
         Return None if the process leaves the group instead.
@@ -282,7 +284,7 @@ class Cluster(BaseCluster):
         membership = self._membership
         while not membership.is_leaving:
             await wait_until(membership, lambda: membership.is_leaving or membership.current_term is not None)
-            if (begun := membership.begin_work(id(asyncio.current_task()), exits=exits)) is not None:
+            if (begun := membership.begin_leader_work(id(asyncio.current_task()), exits=exits)) is not None:
                 return begun
         return None
 

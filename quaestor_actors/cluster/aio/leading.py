@@ -8,32 +8,32 @@ from contextlib import suppress
 from quaestor_actors.cluster.terms import TermState
 
 
-class TermCancellation:
+class CancelOnTermEnd:
     """Cancels a task when a leader's term ends, as `asyncio.timeout` does at a deadline."""
 
     def __init__(self, lead: TermState) -> None:
-        """Bind the current task to a term. Call `wake` after each change of the membership."""
+        """Bind the current task to a term. Call `schedule_term_check` after each change of the membership."""
         task = asyncio.current_task()
         assert task is not None  # noqa: S101 - asyncio runs coroutines in tasks alone
         self._task = task
-        self._lead = lead
+        self._term_state = lead
         self._loop = task.get_loop()
         self._initial_cancel_count = task.cancelling()
         self._has_cancelled = False
-        self._is_over = False
+        self._has_stopped_watching = False
 
-    def wake(self) -> None:
+    def schedule_term_check(self) -> None:
         """Schedule a check on the event loop of whether the term has ended. Any thread may call this."""
         # The loop may have been closed meanwhile.
         with suppress(RuntimeError):
             self._loop.call_soon_threadsafe(self._cancel_if_term_over)
 
     def _cancel_if_term_over(self) -> None:
-        if not self._is_over and not self._has_cancelled and not self._lead.holds():
+        if not self._has_stopped_watching and not self._has_cancelled and not self._term_state.holds():
             self._has_cancelled = True
             self._task.cancel()
 
     def stop_watching(self) -> bool:
         """Stop watching the term, and return whether only the term's end has cancelled the task."""
-        self._is_over = True
+        self._has_stopped_watching = True
         return self._has_cancelled and self._task.uncancel() <= self._initial_cancel_count

@@ -7,20 +7,20 @@ import inspect
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from quaestor_actors.cluster.inbox import Inbox
+from quaestor_actors.cluster.inbox import MemberInbox
 from quaestor_actors.cluster.membership import GroupMembership
 from quaestor_actors.cluster.message_content import decode_content
 from quaestor_actors.cluster.peer import Sender
 from quaestor_actors.util.tracing import continue_trace
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.protocol import MessageFields
+    from quaestor_actors.cluster.protocol import IncomingMessageFields
 
 Handler = Callable[[Any, Sender], Any]
 """A function, possibly a coroutine function, that gets a message and its sender, and returns the answer."""
 
 
-class HandlerTasks:
+class MessageHandlerTasks:
     """Handles each message from another member in an asyncio task of its own."""
 
     def __init__(self, membership: GroupMembership, handler: Handler) -> None:
@@ -28,22 +28,22 @@ class HandlerTasks:
         self.handler = handler
         self._loop = asyncio.get_running_loop()
         self._tasks: set[asyncio.Task[None]] = set()
-        self._inbox = Inbox(membership, self._schedule_handler)
+        self._inbox = MemberInbox(membership, self._schedule_handler)
         self._inbox.start_receiving()
 
-    def _schedule_handler(self, envelope: MessageFields) -> None:
+    def _schedule_handler(self, envelope: IncomingMessageFields) -> None:
         try:
             self._loop.call_soon_threadsafe(self._spawn_handler, envelope)
         except RuntimeError as error:
             # The loop was closed.
-            self._inbox.finish(envelope, error)
+            self._inbox.send_handler_result(envelope, error)
 
-    def _spawn_handler(self, envelope: MessageFields) -> None:
-        task = self._loop.create_task(self._handle(envelope))
+    def _spawn_handler(self, envelope: IncomingMessageFields) -> None:
+        task = self._loop.create_task(self._handle_message(envelope))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _handle(self, envelope: MessageFields) -> None:
+    async def _handle_message(self, envelope: IncomingMessageFields) -> None:
         if (sender := self._inbox.accept_for_handling(envelope)) is None:
             return
         try:
@@ -52,9 +52,9 @@ class HandlerTasks:
                 if inspect.isawaitable(answer):
                     answer = await answer
         except BaseException as error:
-            self._inbox.finish(envelope, error)
+            self._inbox.send_handler_result(envelope, error)
             if not isinstance(error, Exception):
                 # The program ends.
                 raise
         else:
-            self._inbox.finish(envelope, answer)
+            self._inbox.send_handler_result(envelope, answer)

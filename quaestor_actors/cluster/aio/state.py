@@ -6,21 +6,21 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
-from quaestor_actors.cluster.aio.waiting import ask, wait_until
+from quaestor_actors.cluster.aio.waiting import ask_daemon, wait_until
 from quaestor_actors.cluster.draft import Draft
 from quaestor_actors.cluster.errors import StoreUnavailableError, ValueChangedError
 from quaestor_actors.cluster.membership import GroupMembership
 from quaestor_actors.cluster.peer import Change
 from quaestor_actors.cluster.request import REQUEST_TIMEOUT_S
-from quaestor_actors.cluster.state import BaseState, Result, check_copy, replace_value
-from quaestor_actors.cluster.state_copy import ChangeFeed, ensure_copy
-from quaestor_actors.cluster.state_values import decode_value, encode_values, validate_name, validate_state_key
+from quaestor_actors.cluster.state import BaseSharedState, Result, apply_function_to_key, raise_if_state_unreadable
+from quaestor_actors.cluster.state_copy import StateChangeFeed, ensure_local_state_copy
+from quaestor_actors.cluster.state_values import decode_value, encode_values, validate_state_key, validate_state_name
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.protocol import SetFields
+    from quaestor_actors.cluster.protocol import SetStateFields
 
 
-class State(BaseState):
+class State(BaseSharedState):
     """A dictionary that all members of a group share. The asyncio twin of `quaestor_actors.cluster.State`."""
 
     async def read(self, key: str, default: Any = None) -> Any:
@@ -29,7 +29,9 @@ class State(BaseState):
         Raises:
             StoreUnavailableError: etcd does not answer, or has no majority.
         """
-        found = (await ask(self._membership, "get", {"state": self.name, "key": validate_state_key(key)}))["value"]
+        found = (await ask_daemon(self._membership, "get", {"state": self.name, "key": validate_state_key(key)}))[
+            "value"
+        ]
         return default if (text := found.get("value")) is None else decode_value(text, key)
 
     async def write(self, key: str, value: Any) -> None:
@@ -62,7 +64,7 @@ class State(BaseState):
         Raises:
             TypeError: the function has returned None.
         """
-        return await self.transact(partial(replace_value, key, function, default))
+        return await self.transact(partial(apply_function_to_key, key, function, default))
 
     async def transact(self, function: Callable[[Draft], Result]) -> Result:
         """Run a function as a transaction on the state, and return its result.
@@ -80,7 +82,9 @@ class State(BaseState):
                 if draft.revisions:
                     await self._write_and_wait(self._build_change_request(draft.texts, draft.revisions))
             except ValueChangedError:
-                if not await wait_until(self._membership, partial(self._has_newer_revision, draft), REQUEST_TIMEOUT_S):
+                if not await wait_until(
+                    self._membership, partial(self._has_newer_revision_than_draft, draft), REQUEST_TIMEOUT_S
+                ):
                     raise StoreUnavailableError(f"{self.name} is out of date, and etcd does not answer") from None
             else:
                 if draft.error is not None:
@@ -96,9 +100,9 @@ class State(BaseState):
         Raises:
             ChangesLostError: changes that old are not kept any more.
         """
-        return self._iter_changes(ChangeFeed(self.name, self.revision if since is None else since))
+        return self._iter_changes(StateChangeFeed(self.name, self.revision if since is None else since))
 
-    async def _iter_changes(self, log: ChangeFeed | None) -> AsyncIterator[Change]:
+    async def _iter_changes(self, log: StateChangeFeed | None) -> AsyncIterator[Change]:
         while log is not None:
             self._membership.submit_request(log)
             try:
@@ -108,21 +112,21 @@ class State(BaseState):
                         yield each
             finally:
                 self._membership.outbox.forget(log)
-            log = None if self._membership.is_over else log.create_next_feed()
+            log = None if self._membership.has_ended else log.create_next_feed()
 
-    async def _write_and_wait(self, fields: SetFields) -> None:
-        revision = (await ask(self._membership, "set", fields))["written"]["revision"]
+    async def _write_and_wait(self, fields: SetStateFields) -> None:
+        revision = (await ask_daemon(self._membership, "set", fields))["written"]["revision"]
         await wait_until(
-            self._membership, partial(self._has_seen_change, fields["values"], revision), REQUEST_TIMEOUT_S
+            self._membership, partial(self._has_received_own_write, fields["values"], revision), REQUEST_TIMEOUT_S
         )
 
 
-async def open_state(membership: GroupMembership, name: str, *, unsafe: bool, token: int | None = None) -> State:
+async def open_shared_state(membership: GroupMembership, name: str, *, unsafe: bool, token: int | None = None) -> State:
     """Subscribe to a shared state, wait until all of it has arrived, and return it."""
-    copy = ensure_copy(membership, validate_name(name), unsafe=unsafe)
-    while not copy.has_progressed(parts := copy.received_parts) and await wait_until(
-        membership, partial(copy.has_progressed, parts), REQUEST_TIMEOUT_S
+    copy = ensure_local_state_copy(membership, validate_state_name(name), unsafe=unsafe)
+    while not copy.has_loading_progressed(parts := copy.received_chunk_count) and await wait_until(
+        membership, partial(copy.has_loading_progressed, parts), REQUEST_TIMEOUT_S
     ):
         pass
-    check_copy(membership, copy)
+    raise_if_state_unreadable(membership, copy)
     return State(membership, copy, token)

@@ -13,10 +13,10 @@ from quaestor_actors.cluster.membership import GroupMembership
 from quaestor_actors.cluster.request import DaemonRequest
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.protocol import DaemonMessage, RequestFields, RequestName
+    from quaestor_actors.cluster.protocol import MessageFromDaemon, RequestFields, RequestName
 
 
-def _make_waker() -> tuple[Callable[[], None], asyncio.Event]:
+def _make_threadsafe_event() -> tuple[Callable[[], None], asyncio.Event]:
     """Return a thread-safe function that sets a new asyncio event, together with that event."""
     loop, event = asyncio.get_running_loop(), asyncio.Event()
 
@@ -36,9 +36,9 @@ async def wait_until(
     Raises:
         ClusterError: the member cannot join, or has left.
     """
-    wake, changed = _make_waker()
+    wake, changed = _make_threadsafe_event()
     end = inf if timeout_s is None else time.monotonic() + timeout_s
-    with membership.register_waker(wake):
+    with membership.register_wakeup_callback(wake):
         while not membership.check_condition(condition):
             left_s = end - time.monotonic()
             if left_s <= 0:
@@ -50,14 +50,14 @@ async def wait_until(
     return True
 
 
-async def ask(
+async def ask_daemon(
     membership: GroupMembership, name: RequestName, fields: RequestFields, timeout_s: float | None = None
-) -> DaemonMessage:
+) -> MessageFromDaemon:
     """Send a request to the peers daemon, wait for its answer, and return that.
 
     This raises the errors of `DaemonRequest.unwrap_answer`.
     """
-    wake, answered = _make_waker()
+    wake, answered = _make_threadsafe_event()
     request = DaemonRequest(name, fields, id(asyncio.current_task()), wake, timeout_s)
     membership.submit_request(request)
     try:

@@ -9,8 +9,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar, assert_never
 
-from quaestor_actors.config.checks.private_file import FileRequirement, read_private_file
-from quaestor_actors.config.checks.windows import is_in_certificate_store, to_linux_path
+from quaestor_actors.config.checks.private_file import ToleratedFileFailure, read_private_file
+from quaestor_actors.config.checks.windows import is_windows_certificate_name, to_linux_path
 from quaestor_actors.config.yaml.report import escape_unprintable
 from quaestor_actors.core.keys.declaration import SectionKeys
 from quaestor_actors.core.location import ClientTls
@@ -19,11 +19,11 @@ from quaestor_actors.util.pem import (
     SUPPORTED_KEY_TYPES,
     PemProblem,
     UnusablePemError,
-    may_sign,
+    allows_digital_signature,
     parse_ca_bundle,
-    parse_certified_key,
+    parse_certificate_with_key,
 )
-from quaestor_actors.util.secret_file import PRIVATE_KEY_RULES, UNCHECKED_RULES
+from quaestor_actors.util.secret_file import PRIVATE_KEY_FILE_RULES, UNCHECKED_FILE_RULES
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -43,7 +43,7 @@ It is twenty times the size of a system's trusted roots. A larger file is probab
 """
 
 
-def check_certificate(
+def check_server_certificate(
     section: ConfigSection[LoadBalancerKeys] | ConfigSection[ApiKeys], *, directory: Path, report: ConfigReport
 ) -> tuple[str | None, str | None]:
     """Validate a server's TLS certificate and private key, and return their absolute paths.
@@ -59,7 +59,7 @@ def check_certificate(
     if (
         not given
         or given & section.invalid_keys
-        or _report_if_in_windows_store(section, "certificate", directory, report)
+        or _reject_windows_store_name(section, "certificate", directory, report)
     ):
         return None, None
     if len(given) == 1:
@@ -67,8 +67,8 @@ def check_certificate(
         other = "privateKeyFile" if one == "certificate" else "certificate"
         report.add_error(section.locate_key(one), f"{other} is missing; TLS needs both")
         return None, None
-    certificate = _resolve_path(directory, section.keys.certificate or "")
-    key = _resolve_path(directory, section.keys.private_key_file or "")
+    certificate = _resolve_pem_path(directory, section.keys.certificate or "")
+    key = _resolve_pem_path(directory, section.keys.private_key_file or "")
     places = section.locate_key("certificate"), section.locate_key("privateKeyFile")
     _check_certificate_and_key(certificate, key, places=places, report=report)
     return certificate, key
@@ -95,10 +95,10 @@ def check_client_certificate(
             place = section.locate_key("clientPrivateKeyFile")
             report.add_error(place, "clientCertificate is missing; a key is useless without its certificate")
         return None, None
-    if _report_if_in_windows_store(section, "clientCertificate", directory, report):
+    if _reject_windows_store_name(section, "clientCertificate", directory, report):
         return None, None
-    certificate = _resolve_path(directory, certificate)
-    key = None if key is None else _resolve_path(directory, key)
+    certificate = _resolve_pem_path(directory, certificate)
+    key = None if key is None else _resolve_pem_path(directory, key)
     place = section.locate_key("clientCertificate")
     places = place, place if key is None else section.locate_key("clientPrivateKeyFile")
     _check_certificate_and_key(certificate, key, places=places, report=report)
@@ -118,7 +118,7 @@ def check_ca_file(
     """
     if file is None:
         return None
-    path, place = _resolve_path(directory, file), section.locate_key("caCertificateFile")
+    path, place = _resolve_pem_path(directory, file), section.locate_key("caCertificateFile")
     content = _read_pem_file(path, place=place, report=report)
     if content is None:
         return path
@@ -128,7 +128,9 @@ def check_ca_file(
         report.add_error(place, f"{path} holds no certificate in PEM form")
         return path
     if ends and max(ends) < datetime.now(UTC):
-        _warn(report, place, f"every certificate in {path} has expired, the last one on {max(ends):%Y-%m-%d}; renew it")
+        _warn_with_escaping(
+            report, place, f"every certificate in {path} has expired, the last one on {max(ends):%Y-%m-%d}; renew it"
+        )
     return path
 
 
@@ -159,10 +161,10 @@ def check_client_tls(
     )
 
 
-def _report_if_in_windows_store(section: ConfigSection[Any], key: str, directory: Path, report: ConfigReport) -> bool:
+def _reject_windows_store_name(section: ConfigSection[Any], key: str, directory: Path, report: ConfigReport) -> bool:
     """Return whether a key names a certificate in the Windows certificate store, and report it if so."""
-    name = section.entries[key].node.value if key in section.entries else ""
-    if not is_in_certificate_store(name) or seems_to_exist(directory / name):
+    name = section.entries[key].value_node.value if key in section.entries else ""
+    if not is_windows_certificate_name(name) or seems_to_exist(directory / name):
         return False
     report.add_error(
         section.locate_key(key), "names a certificate in the store of Windows; write the path of a PEM file"
@@ -170,16 +172,21 @@ def _report_if_in_windows_store(section: ConfigSection[Any], key: str, directory
     return True
 
 
-def _resolve_path(directory: Path, name: str) -> str:
+def _resolve_pem_path(directory: Path, name: str) -> str:
     """Return the absolute path of a certificate or key file, whose name may be a Windows path."""
     paths = [make_absolute(directory / path) for path in (name, to_linux_path(name))]
     return next((path for path in paths if seems_to_exist(path)), paths[0])
 
 
 def _read_pem_file(file: str, *, place: PlaceInFile, report: ConfigReport, is_secret: bool = False) -> bytes | None:
-    rules = PRIVATE_KEY_RULES if is_secret else UNCHECKED_RULES
+    rules = PRIVATE_KEY_FILE_RULES if is_secret else UNCHECKED_FILE_RULES
     read = read_private_file(
-        file, rules, FileRequirement.MAY_BE_UNREACHABLE, place=place, report=report, max_bytes=MAX_PEM_FILE_BYTES + 1
+        file,
+        rules,
+        ToleratedFileFailure.MAY_BE_UNREACHABLE,
+        place=place,
+        report=report,
+        max_bytes=MAX_PEM_FILE_BYTES + 1,
     )
     if read is None:
         return None
@@ -204,14 +211,14 @@ def _check_certificate_and_key(
     if chain is None or secret is None:
         return
     try:
-        leaf = parse_certified_key(chain, secret).certificate
+        leaf = parse_certificate_with_key(chain, secret).certificate
     except UnusablePemError as error:
         is_keys = error.problem in {PemProblem.NO_KEY, PemProblem.OTHER_KEY}
         report.add_error(key_place if is_keys else place, _describe_pem_problem(error.problem, certificate, key))
         return
-    if not may_sign(leaf):
+    if not allows_digital_signature(leaf):
         what = "peers with gRPC's own library refuse it, because its keyUsage lacks digitalSignature"
-        _warn(report, place, f"{certificate}: {what}; reissue it with that")
+        _warn_with_escaping(report, place, f"{certificate}: {what}; reissue it with that")
     _warn_of_validity_period(certificate, leaf, place=place, report=report)
 
 
@@ -239,10 +246,10 @@ def _describe_pem_problem(problem: PemProblem, certificate: str, key: str | None
 def _warn_of_validity_period(file: str, leaf: x509.Certificate, *, place: PlaceInFile, report: ConfigReport) -> None:
     now = datetime.now(UTC)
     if now > leaf.not_valid_after_utc:
-        _warn(report, place, f"{file} has expired on {leaf.not_valid_after_utc:%Y-%m-%d}; renew it")
+        _warn_with_escaping(report, place, f"{file} has expired on {leaf.not_valid_after_utc:%Y-%m-%d}; renew it")
     elif now < leaf.not_valid_before_utc:
-        _warn(report, place, f"{file} is not valid before {leaf.not_valid_before_utc:%Y-%m-%d}")
+        _warn_with_escaping(report, place, f"{file} is not valid before {leaf.not_valid_before_utc:%Y-%m-%d}")
 
 
-def _warn(report: ConfigReport, place: PlaceInFile, message: str) -> None:
+def _warn_with_escaping(report: ConfigReport, place: PlaceInFile, message: str) -> None:
     report.warn(place, escape_unprintable(message))

@@ -5,10 +5,10 @@ from __future__ import annotations
 import shlex
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.config.checks.private_file import FileRequirement, read_private_file
+from quaestor_actors.config.checks.private_file import ToleratedFileFailure, read_private_file
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.util.paths import make_absolute
-from quaestor_actors.util.secret_file import PRIVATE_RULES
+from quaestor_actors.util.secret_file import PRIVATE_FILE_RULES
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -45,7 +45,7 @@ def check_cookie_file(
     if section.keys.cookie_file is None:
         if is_needed and is_checked:
             message = (
-                f"needs cookieFile, which all hosts share; {_describe_cookie_creation('cookie')}, "
+                f"needs cookieFile, which all hosts share; {_build_cookie_creation_hint('cookie')}, "
                 "and copy it to the others, "
                 f"or set {COOKIE_VARIABLE} in the environment"
             )
@@ -53,24 +53,26 @@ def check_cookie_file(
         return None
     path = make_absolute(directory / section.keys.cookie_file)
     if is_checked:
-        _check_file(path, place=section.locate_key("cookieFile"), report=report)
+        _check_cookie_size_and_access(path, place=section.locate_key("cookieFile"), report=report)
     return path
 
 
-def _describe_cookie_creation(path: str) -> str:
+def _build_cookie_creation_hint(path: str) -> str:
     return f"make one on one host with: (umask 077; head -c {COOKIE_BYTES} /dev/urandom > {shlex.quote(path)})"
 
 
-def _check_file(path: str, *, place: PlaceInFile, report: ConfigReport) -> None:
-    to_make = f"{_describe_cookie_creation(path)}, and copy it to the others"
+def _check_cookie_size_and_access(path: str, *, place: PlaceInFile, report: ConfigReport) -> None:
+    to_make = f"{_build_cookie_creation_hint(path)}, and copy it to the others"
     file = read_private_file(
         path,
-        PRIVATE_RULES,
-        FileRequirement.ALWAYS,
+        PRIVATE_FILE_RULES,
+        ToleratedFileFailure.ALWAYS,
         creation_hint=to_make,
         place=place,
         report=report,
         max_bytes=COOKIE_BYTES,
     )
     if file is not None and (size := file.status.st_size) != COOKIE_BYTES:
-        report.add_error(place, f"{path} has {size} bytes instead of {COOKIE_BYTES}; {_describe_cookie_creation(path)}")
+        report.add_error(
+            place, f"{path} has {size} bytes instead of {COOKIE_BYTES}; {_build_cookie_creation_hint(path)}"
+        )

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 Dependencies = tuple[tuple[str, Condition], ...]
 
-_MAX_CYCLE_NAMES: Final = 8
+_MAX_AGENTS_IN_CYCLE_MESSAGE: Final = 8
 """The maximum number of agents that the error message for a dependency cycle lists."""
 
 
@@ -40,7 +40,7 @@ def check_dependencies(
         by_name.setdefault(agent.agent_type.lower(), agent)
     found = {agent.agent_type: _filter_valid_dependencies(agent, by_name, report) for agent in waiting}
     for agent in waiting:
-        _check_hosts(agent, by_name, hosts, report)
+        _check_cross_host_dependencies(agent, by_name, hosts, report)
     # Two agents of one type are an error of their own. The links of the later one count here.
     owners = {agent.agent_type: agent for agent in waiting}
     for cycle in _find_cycles({name: [target for target, _ in targets] for name, targets in found.items()}):
@@ -96,12 +96,12 @@ def _filter_valid_dependencies(
             )
         else:
             possible.append((target.agent_type, condition))
-            if condition is Condition.COMPLETED and (problem := _explain_never_completing(target)):
+            if condition is Condition.COMPLETED and (problem := _explain_why_never_completes(target)):
                 report.add_error(_find_dependency_entry(agent, written).value_place, problem)
     return tuple(possible)
 
 
-def _check_hosts(
+def _check_cross_host_dependencies(
     agent: AgentSection, by_name: Mapping[str, AgentSection], hosts: tuple[str, ...], report: ConfigReport
 ) -> None:
     """Report an agent's dependencies on agents that may not run on the same host."""
@@ -127,7 +127,7 @@ def _describe_unknown_agent(name: str, by_name: Mapping[str, AgentSection]) -> s
     return f"there is no agent {format_safe_excerpt(name) or 'without a name'} ({hint})"
 
 
-def _explain_never_completing(target: AgentSection) -> str:
+def _explain_why_never_completes(target: AgentSection) -> str:
     """Return why an agent can never meet the condition `completed`, or an empty string if it can."""
     if target.is_builtin_balancer:
         return f"the built-in {LOAD_BALANCER} never completes; wait for serving or started"
@@ -159,6 +159,6 @@ def _find_cycles(targets: Mapping[str, list[str]]) -> Iterator[tuple[str, ...]]:
 
 
 def _format_cycle(cycle: tuple[str, ...]) -> str:
-    if len(cycle) > _MAX_CYCLE_NAMES:
-        cycle = (*cycle[: _MAX_CYCLE_NAMES - 2], "...", cycle[-1])
+    if len(cycle) > _MAX_AGENTS_IN_CYCLE_MESSAGE:
+        cycle = (*cycle[: _MAX_AGENTS_IN_CYCLE_MESSAGE - 2], "...", cycle[-1])
     return " -> ".join(cycle)

@@ -6,10 +6,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.checks.certificate import MAX_PEM_FILE_BYTES
-from quaestor_actors.core.etcd.agent import read_flags
+from quaestor_actors.core.etcd.agent import read_etcd_flags
 from quaestor_actors.util.directory_names import find_current_directory
-from quaestor_actors.util.pem import PemProblem, UnusablePemError, has_strict_form, parse_ca_bundle, parse_certified_key
-from quaestor_actors.util.secret_file import UNCHECKED_RULES, load_secret
+from quaestor_actors.util.pem import (
+    PemProblem,
+    UnusablePemError,
+    is_strict_pem,
+    parse_ca_bundle,
+    parse_certificate_with_key,
+)
+from quaestor_actors.util.secret_file import UNCHECKED_FILE_RULES, load_secret
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -36,17 +42,19 @@ def check_etcd_certificates(spec: AgentSpec, place: PlaceInFile, report: ConfigR
         place: the place of the arguments in the file.
         report: collects the errors.
     """
-    flags = read_flags(spec)
-    for flag, problem in _find_unusable_files(flags, directory=spec.working_directory or str(find_current_directory())):
+    flags = read_etcd_flags(spec)
+    for flag, problem in _find_unusable_pem_files(
+        flags, directory=spec.working_directory or str(find_current_directory())
+    ):
         report.add_missing_prerequisite(place, f"{flags[flag]} of --{flag} {problem}")
 
 
-def _find_unusable_files(flags: dict[str, str], *, directory: str) -> Iterator[tuple[str, str]]:
+def _find_unusable_pem_files(flags: dict[str, str], *, directory: str) -> Iterator[tuple[str, str]]:
     """Yield each etcd flag that names an unusable certificate or key file, with the reason."""
     contents = {}
     for flag in (*_CA_FLAGS, *(flag for pair in _CERTIFICATE_KEY_FLAGS for flag in pair)):
         content = _read_pem_file(Path(directory, flags[flag])) if flag in flags else None
-        if content is not None and has_strict_form(content):
+        if content is not None and is_strict_pem(content):
             contents[flag] = content
         elif content is not None:
             yield (
@@ -56,7 +64,7 @@ def _find_unusable_files(flags: dict[str, str], *, directory: str) -> Iterator[t
     for certificate, key in _CERTIFICATE_KEY_FLAGS:
         if certificate in contents and key in contents:
             try:
-                parse_certified_key(contents[certificate], contents[key])
+                parse_certificate_with_key(contents[certificate], contents[key])
             except UnusablePemError as error:
                 if error.problem in _PEM_ERROR_MESSAGES:
                     yield (
@@ -73,6 +81,6 @@ def _find_unusable_files(flags: dict[str, str], *, directory: str) -> Iterator[t
 def _read_pem_file(file: Path) -> bytes | None:
     """Return the contents of a PEM file, or None if it is missing or only etcd's user may read it."""
     try:
-        return load_secret(file, UNCHECKED_RULES, max_bytes=MAX_PEM_FILE_BYTES)
+        return load_secret(file, UNCHECKED_FILE_RULES, max_bytes=MAX_PEM_FILE_BYTES)
     except OSError:
         return None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.core.keys.agent import JOB_KEYS, SERVICE_KEYS
+from quaestor_actors.core.keys.agent import JOB_ONLY_KEYS, SERVICE_ONLY_KEYS
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ def check_job_count(agents: Iterable[AgentSection], report: ConfigReport) -> Non
         report.add_error(jobs[MAX_JOBS].key_place, f"a cluster can have {MAX_JOBS} jobs, and this one has {len(jobs)}")
 
 
-def check_job(agent: AgentSection, report: ConfigReport, *, is_one_off: bool) -> None:
+def check_job_keys(agent: AgentSection, report: ConfigReport, *, is_one_off: bool) -> None:
     """Report job-only keys on an agent without a schedule, and service-only keys on a job.
 
     Args:
@@ -38,7 +38,7 @@ def check_job(agent: AgentSection, report: ConfigReport, *, is_one_off: bool) ->
     """
     section = agent.section
     if "schedule" not in section.entries:
-        for key in () if "schedule" in section.invalid_keys else JOB_KEYS & section.entries.keys():
+        for key in () if "schedule" in section.invalid_keys else JOB_ONLY_KEYS & section.entries.keys():
             if key != "maxRunSeconds":
                 report.add_error(
                     section.entries[key].key_place, "only a job has this key; add schedule, or remove this"
@@ -50,7 +50,7 @@ def check_job(agent: AgentSection, report: ConfigReport, *, is_one_off: bool) ->
     if agent.agent_type in {KEY_VALUE_STORE, LOAD_BALANCER}:
         report.add_error(section.entries["schedule"].key_place, f"{agent.agent_type} runs all the time; remove this")
         return
-    for key in SERVICE_KEYS & section.entries.keys():
+    for key in SERVICE_ONLY_KEYS & section.entries.keys():
         message = "has no meaning beside schedule: a job has one process for each run, and no health check; remove this"
         report.add_error(section.entries[key].key_place, message)
     if agent.floating_spec is not None and agent.floating_spec.count != 1:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from quaestor_actors.core.etcd.exposure import OPEN_ETCD_REMEDY, OPEN_ETCD_WARNING, find_open_addresses
+from quaestor_actors.core.etcd.exposure import OPEN_ETCD_REMEDY, OPEN_ETCD_WARNING, find_unprotected_addresses
 from quaestor_actors.core.spec import KEY_VALUE_STORE
 
 if TYPE_CHECKING:
@@ -15,13 +15,13 @@ if TYPE_CHECKING:
     from quaestor_actors.core.spec import ClusterSpec
 
 
-def warn_of_open_etcd(
+def warn_of_exposed_etcd(
     spec: ClusterSpec, agents: Iterable[AgentSection], environ: Mapping[str, str], report: ConfigReport
 ) -> None:
     """Warn if the arguments of the cluster's etcd expose it to the network without protection.
 
     Only `doctor` can check an external etcd.
     """
-    if addresses := find_open_addresses(spec, environ):
-        place = next(agent.type_place for agent in agents if agent.agent_type == KEY_VALUE_STORE)
+    if addresses := find_unprotected_addresses(spec, environ):
+        place = next(agent.type_place_in_file for agent in agents if agent.agent_type == KEY_VALUE_STORE)
         report.warn(place, f"{OPEN_ETCD_WARNING}, at {', '.join(addresses)}; {OPEN_ETCD_REMEDY}")

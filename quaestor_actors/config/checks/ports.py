@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 class PortClaim:
     """A port on which a configured program will listen, recorded to detect port conflicts."""
 
-    owner: str
+    program_label: str
     host_name: str
     port: int
     place: PlaceInFile | None
@@ -33,7 +33,7 @@ def list_port_claims(agents: Iterable[AgentSection], *, host_name: str | None = 
     """
     return [
         PortClaim(
-            owner=agent.agent_type or "another agent",
+            program_label=agent.agent_type or "another agent",
             host_name=host_name or agent.section.keys.host_name,
             port=port,
             place=agent.section.entries["ports"].locate_item(at),
@@ -70,17 +70,19 @@ def check_port_conflicts(
         taken = [
             other
             for other in earlier.get(claim.port, [])
-            if _have_common_host(other, claim) and is_same_interface(other.host_name, claim.host_name)
+            if _may_run_on_same_host(other, claim) and is_same_interface(other.host_name, claim.host_name)
         ]
         if taken and claim.place is not None:
             where = (
                 f", in {taken[0].place.describe_line_relative_to(claim.place)}" if taken[0].place is not None else ""
             )
-            report.add_error(claim.place, f"port {claim.port} is taken by {taken[0].owner}{where}; use another one")
+            report.add_error(
+                claim.place, f"port {claim.port} is taken by {taken[0].program_label}{where}; use another one"
+            )
         earlier.setdefault(claim.port, []).append(claim)
 
 
-def _have_common_host(one: PortClaim, other: PortClaim) -> bool:
+def _may_run_on_same_host(one: PortClaim, other: PortClaim) -> bool:
     return not one.hosts or not other.hosts or bool(one.hosts & other.hosts)
 
 

@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING
 
 from quaestor_actors.config.yaml.report import escape_unprintable
 from quaestor_actors.util.bounded import UnresponsiveError
-from quaestor_actors.util.secret_file import IrregularFileError, RefusedFileError, describe_failure, read_secret_file
+from quaestor_actors.util.secret_file import IrregularFileError, RefusedFileError, describe_read_error, read_secret_file
 
 if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
     from quaestor_actors.util.secret_file import SecretFile, SecretFileRules
 
 
-class FileRequirement(Enum):
+class ToleratedFileFailure(Enum):
     """Which failures to read a secret file still allow the rest of the cluster to start."""
 
     ALWAYS = auto()
@@ -35,7 +35,7 @@ class FileRequirement(Enum):
 def read_private_file(
     path: str,
     rules: SecretFileRules,
-    requirement: FileRequirement,
+    requirement: ToleratedFileFailure,
     *,
     place: PlaceInFile,
     report: ConfigReport,
@@ -60,12 +60,12 @@ def read_private_file(
         is_refused = isinstance(error, RefusedFileError)
         is_unreachable = not is_refused or isinstance(error, IrregularFileError)
         missing = "; ".join(filter(None, (f"there is no file {path}", creation_hint)))
-        message = missing if is_missing else describe_failure(path, error)
+        message = missing if is_missing else describe_read_error(path, error)
         is_unresponsive = isinstance(error, UnresponsiveError)
         may_wait = {
-            FileRequirement.MAY_NOT_ANSWER: is_unresponsive,
-            FileRequirement.MAY_BE_MISSING: is_unresponsive or is_missing,
-            FileRequirement.MAY_BE_UNREACHABLE: is_unreachable,
+            ToleratedFileFailure.MAY_NOT_ANSWER: is_unresponsive,
+            ToleratedFileFailure.MAY_BE_MISSING: is_unresponsive or is_missing,
+            ToleratedFileFailure.MAY_BE_UNREACHABLE: is_unreachable,
         }
         if may_wait.get(requirement):
             report.add_missing_prerequisite(place, message)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.yaml.values import BOOLEAN_WORDS, format_safe_excerpt
-from quaestor_actors.core.keys.agent import PROBE_KEYS
+from quaestor_actors.core.keys.agent import PROBE_KIND_BY_CONFIG_KEY
 from quaestor_actors.core.probe import ProbeKind
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ It applies to all agents, or to the one agent that has it.
 _BOOLEAN_VALUES: Final = {**BOOLEAN_WORDS, "1": True, "0": False, "": False}
 
 
-def warn_of_invalid_health_switch(variables: Mapping[str, str], place: PlaceInFile, report: ConfigReport) -> None:
+def warn_of_invalid_assume_healthy(variables: Mapping[str, str], place: PlaceInFile, report: ConfigReport) -> None:
     """Warn if the environment variable that turns health checks off is neither true nor false.
 
     Args:
@@ -36,16 +36,16 @@ def warn_of_invalid_health_switch(variables: Mapping[str, str], place: PlaceInFi
         report.warn(place, f"{ASSUME_HEALTHY_VARIABLE} is '{found}', which has no effect; write true or false")
 
 
-def check_probe(agent: AgentSection, report: ConfigReport) -> None:
+def check_probe_keys(agent: AgentSection, report: ConfigReport) -> None:
     """Report an agent's health check keys that are missing, or do not fit its kind of `probe`."""
     section = agent.section
-    warn_of_invalid_health_switch(
+    warn_of_invalid_assume_healthy(
         section.keys.environment_variables, section.locate_key("environmentVariables"), report
     )
     if "probe" in section.invalid_keys:
         return
     kind = section.keys.probe
-    for key, needed in PROBE_KEYS.items():
+    for key, needed in PROBE_KIND_BY_CONFIG_KEY.items():
         if key in section.entries and kind is not needed:
             found = f"found probe {kind}" if "probe" in section.entries else f"and {kind} is the default"
             report.add_error(

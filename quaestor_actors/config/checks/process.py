@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.checks.windows import find_windows_paths, to_linux_path
 from quaestor_actors.config.yaml.values import format_safe_excerpt
-from quaestor_actors.core.etcd.advice import advise_installation
+from quaestor_actors.core.etcd.advice import format_installation_advice
 from quaestor_actors.core.member.limits import CgroupController
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, UNLIMITED
 from quaestor_actors.util import bounded
@@ -43,7 +43,7 @@ class ExecutableNotFoundError(ExecutableNotUsableError):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MemberProgram:
+class MemberExecutable:
     """The executable file that an agent's members run."""
 
     path: str
@@ -57,7 +57,7 @@ class MemberProgram:
 
 def check_executable(
     agent: AgentSection, *, directory: Path, links: Mapping[str, str], environ: Mapping[str, str], report: ConfigReport
-) -> MemberProgram | None:
+) -> MemberExecutable | None:
     """Find the executable of an agent's members, or return None if there is nothing to start.
 
     A missing executable is reported.
@@ -78,32 +78,34 @@ def check_executable(
         is_needed = agent.agent_type != KEY_VALUE_STORE or section.keys.process_count > 0
         if not is_needed:
             return None
-        place = section.place.with_path(section.format_key_path("executablePath"))
+        place = section.place.with_key_path(section.format_key_path("executablePath"))
         if agent.agent_type != KEY_VALUE_STORE:
             report.add_error(place, _describe_missing_program(agent.agent_type))
             return None
         if etcd := find_any_etcd(search_path=search_path):
-            return MemberProgram(path=etcd)
+            return MemberExecutable(path=etcd)
         report.add_missing_prerequisite(place, _describe_missing_program(agent.agent_type))
-        return _build_missing_program([], "etcd", search_path)
+        return _build_missing_executable([], "etcd", search_path)
     directories, place = [directory, find_current_directory()], section.locate_key("executablePath")
     try:
-        return MemberProgram(path=find_executable(name, directories=directories, links=links, search_path=search_path))
+        return MemberExecutable(
+            path=find_executable(name, directories=directories, links=links, search_path=search_path)
+        )
     except ExecutableNotUsableError as error:
         if to_linux_path(name) != name:
-            return _find_linux_equivalent(name, directories, links, search_path, place, report)
+            return _find_linux_executable(name, directories, links, search_path, place, report)
         report.add_missing_prerequisite(place, str(error))
-        return _build_missing_program(_list_directory_candidates(name, directories), name, search_path)
+        return _build_missing_executable(_list_executable_paths_in_dirs(name, directories), name, search_path)
 
 
-def _find_linux_equivalent(
+def _find_linux_executable(
     name: str,
     directories: list[Path],
     links: Mapping[str, str],
     search_path: str,
     place: PlaceInFile,
     report: ConfigReport,
-) -> MemberProgram | None:
+) -> MemberExecutable | None:
     """Return the Linux program that has the name of a Windows program; report an error if there is none."""
     here = to_linux_path(name)
     try:
@@ -117,21 +119,21 @@ def _find_linux_equivalent(
         report.add_error(place, str(error))
         return None
     report.warn(place, f"a Windows program; {found} is started instead")
-    return MemberProgram(path=found)
+    return MemberExecutable(path=found)
 
 
-def _build_missing_program(candidates: list[str], name: str, search_path: str) -> MemberProgram | None:
-    """Return a `MemberProgram` for a missing executable, with the paths at which it may appear.
+def _build_missing_executable(candidates: list[str], name: str, search_path: str) -> MemberExecutable | None:
+    """Return a `MemberExecutable` for a missing executable, with the paths at which it may appear.
 
     Return None if there are no such paths.
     """
-    places = tuple(dict.fromkeys((*candidates, *_list_search_path_candidates(search_path, name))))
-    return MemberProgram(path=places[0], candidate_paths=places) if places else None
+    places = tuple(dict.fromkeys((*candidates, *_list_executable_paths_in_path(search_path, name))))
+    return MemberExecutable(path=places[0], candidate_paths=places) if places else None
 
 
 def _describe_missing_program(agent_type: str) -> str:
     if agent_type == KEY_VALUE_STORE:
-        remedy = advise_installation(platform.machine())
+        remedy = format_installation_advice(platform.machine())
         return f"this machine has no etcd: {remedy}; for an external etcd, set processCount: 0"
     without = {name.lower(): name for name in (LOAD_BALANCER, KEY_VALUE_STORE)}
     close = get_close_matches(agent_type.lower(), without, n=1)
@@ -151,13 +153,13 @@ def find_executable(name: str, *, directories: Iterable[Path], links: Mapping[st
     Raises:
         ExecutableNotUsableError: there is no such file, or it is not executable and does not end in `.py`.
     """
-    candidates = _list_directory_candidates(name, directories)
+    candidates = _list_executable_paths_in_dirs(name, directories)
     bare = os.sep not in name
     unusable = unanswered = ""
-    for candidate in (*candidates, *_list_search_path_candidates(search_path, name)):
+    for candidate in (*candidates, *_list_executable_paths_in_path(search_path, name)):
         real = substitute_link_targets(candidate, links) if candidate in candidates else candidate
         try:
-            exists, is_executable = bounded.read_with_timeout(real, _check_program, real)
+            exists, is_executable = bounded.read_with_timeout(real, _stat_executable, real)
         except UnresponsiveError as error:
             # One such directory in PATH must not hide the programs in the others.
             unanswered = unanswered or str(error)
@@ -174,19 +176,19 @@ def find_executable(name: str, *, directories: Iterable[Path], links: Mapping[st
     raise ExecutableNotFoundError(f"no such program; looked for {searched}")
 
 
-def _check_program(path: str) -> tuple[bool, bool]:
+def _stat_executable(path: str) -> tuple[bool, bool]:
     """Return whether a file exists at `path`, and whether it is executable."""
     exists = is_file(path)
     return exists, exists and os.access(path, os.X_OK)
 
 
-def _list_search_path_candidates(search_path: str, name: str) -> list[str]:
+def _list_executable_paths_in_path(search_path: str, name: str) -> list[str]:
     """Return the path of a program's name in each directory of PATH, or [] if the name has a slash."""
     directories = [] if os.sep in name or not search_path else search_path.split(os.pathsep)
     return [make_absolute(Path(directory, name)) for directory in directories]
 
 
-def _list_directory_candidates(name: str, directories: Iterable[Path]) -> list[str]:
+def _list_executable_paths_in_dirs(name: str, directories: Iterable[Path]) -> list[str]:
     found = [name] if name.startswith(os.sep) else [str(directory / name) for directory in directories]
     return list(dict.fromkeys(make_absolute(candidate) for candidate in found))
 

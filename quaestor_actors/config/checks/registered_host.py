@@ -28,29 +28,29 @@ def choose_registered_host(agent: AgentSection, own_host: str | None) -> str:
         own_host: the name of this machine in the list of etcd's hosts, or None if there is no such list.
     """
     is_own_given = {"hostName"} & (agent.section.entries.keys() | agent.section.invalid_keys)
-    if own_host is None or is_own_given or not is_registered(agent):
+    if own_host is None or is_own_given or not belongs_in_registry(agent):
         return agent.section.keys.host_name
     return own_host
 
 
-def warn_of_loopback(
+def warn_of_loopback_registration(
     agents: Iterable[AgentSection], *, own_host: str | None, stores: Iterable[StoreSpec], report: ConfigReport
 ) -> None:
     """Warn of agents that a shared registry would list under a loopback name, which other machines misread."""
     is_shared = any(not is_loopback(host) for store in stores for host, _ in store.endpoints)
     for agent in agents:
         host = choose_registered_host(agent, own_host)
-        if is_shared and is_registered(agent) and is_loopback(host):
+        if is_shared and belongs_in_registry(agent) and is_loopback(host):
             place = (
                 agent.section.entries["hostName"].value_place
                 if "hostName" in agent.section.entries
-                else agent.type_place
+                else agent.type_place_in_file
             )
             message = f"other machines would look for {host} on themselves; set hostName"
             report.warn(place, message)
 
 
-def is_registered(agent: AgentSection) -> bool:
+def belongs_in_registry(agent: AgentSection) -> bool:
     """Return whether the members of an agent belong in the registry."""
     keys = agent.section.keys
     return bool(keys.service_names) and not keys.exclude_from_service_registry and not agent.is_builtin_balancer

@@ -20,7 +20,7 @@ _SHORTEST_JITTER_SAMPLE: Final = 0.0
 """The value of the random jitter at which the backoff delay is shortest."""
 
 
-def check_supervision(agent: AgentSection, report: ConfigReport) -> None:
+def check_restart_keys(agent: AgentSection, report: ConfigReport) -> None:
     """Report restart keys of an agent that contradict each other."""
     section, keys = agent.section, agent.section.keys
     if "periodSeconds" in section.entries and "intensity" not in section.entries.keys() | section.invalid_keys:
@@ -28,7 +28,7 @@ def check_supervision(agent: AgentSection, report: ConfigReport) -> None:
             section.locate_key("periodSeconds"), "needs intensity, the number of restarts within the period"
         )
     if keys.never_run_twice:
-        _check_never_run_twice(agent, report)
+        _check_never_run_twice_conflicts(agent, report)
     if keys.restart is RestartType.PERMANENT and "restart" not in section.invalid_keys:
         _check_permanent_agent_keys(section, report)
     is_complete = not section.invalid_keys & {"backoffInitialSeconds", "backoffMaxSeconds"}
@@ -43,7 +43,7 @@ def check_supervision(agent: AgentSection, report: ConfigReport) -> None:
     _warn_of_unreachable_intensity(section, report)
 
 
-def _check_never_run_twice(agent: AgentSection, report: ConfigReport) -> None:
+def _check_never_run_twice_conflicts(agent: AgentSection, report: ConfigReport) -> None:
     """Report settings that would start a second process of an agent with `neverRunTwice`."""
     section, keys = agent.section, agent.section.keys
     if keys.max_surge:

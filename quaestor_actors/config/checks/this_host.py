@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 
-class NotThisHostError(Exception):
+class HostIdentificationError(Exception):
     """Raised when none of the configured hosts is this machine, or several are.
 
     The text is the message for the user.
@@ -59,15 +59,15 @@ def select_listen_address(host: str, *, addresses: tuple[str, ...], local_ips: t
         local_ips: the addresses of this machine, from `list_local_addresses`.
 
     Raises:
-        NotThisHostError: the name cannot be resolved, or means another machine.
+        HostIdentificationError: the name cannot be resolved, or means another machine.
     """
     if not addresses:
-        raise NotThisHostError(f"this machine cannot resolve {host}; write an address", may_be_temporary=True)
+        raise HostIdentificationError(f"this machine cannot resolve {host}; write an address", may_be_temporary=True)
     own = _select_local_address(addresses, local_ips)
     if own is None:
         meant = "" if host in addresses else f", which is {addresses[0]},"
         message = f"{host}{meant} is no address of this machine; {_describe_local_addresses(local_ips)}"
-        raise NotThisHostError(message, may_be_temporary=_has_only_loopback(local_ips))
+        raise HostIdentificationError(message, may_be_temporary=_has_only_loopback(local_ips))
     return own
 
 
@@ -87,18 +87,18 @@ def identify_this_host(
         remedy: the advice to the user if several hosts are this machine.
 
     Raises:
-        NotThisHostError: no host is this machine, several are, or the other hosts cannot reach its address.
+        HostIdentificationError: no host is this machine, several are, or the other hosts cannot reach its address.
     """
     if chosen_host is None:
         host, address = _find_single_local_host(hosts, local_ips, remedy)
     else:
         host = next((name for name in hosts if name.lower() == chosen_host.lower()), "")
         if not host:
-            raise NotThisHostError(
+            raise HostIdentificationError(
                 f"{chosen_host} is not in hosts; name the host that is this machine, or leave it out"
             )
         address = select_listen_address(host, addresses=hosts[host], local_ips=local_ips)
-    _check_reachable(host, address, hosts)
+    _check_reachable_by_other_hosts(host, address, hosts)
     return host, address
 
 
@@ -114,17 +114,17 @@ def _find_single_local_host(
         unknown = [host for host, addresses in hosts.items() if not addresses]
         also = f"; this machine cannot resolve {format_name_list(unknown)}" if unknown else ""
         message = f"none of these hosts is this machine; {_describe_local_addresses(local_ips)}{also}"
-        raise NotThisHostError(message, may_be_temporary=bool(unknown) or _has_only_loopback(local_ips))
+        raise HostIdentificationError(message, may_be_temporary=bool(unknown) or _has_only_loopback(local_ips))
     if len(own) > 1:
-        raise NotThisHostError(f"{' and '.join(own)} are all this machine; {remedy}")
+        raise HostIdentificationError(f"{' and '.join(own)} are all this machine; {remedy}")
     return next(iter(own.items()))
 
 
-def _check_reachable(host: str, address: str, hosts: Mapping[str, tuple[str, ...]]) -> None:
+def _check_reachable_by_other_hosts(host: str, address: str, hosts: Mapping[str, tuple[str, ...]]) -> None:
     others = (found for other, addresses in hosts.items() if other != host for found in addresses)
     if _is_loopback(address) and any(not _is_loopback(other) for other in others):
         meant = "is" if host == address else f"means {address} here (see /etc/hosts),"
-        raise NotThisHostError(
+        raise HostIdentificationError(
             f"{host} {meant} an address that other hosts cannot reach; write one that they can reach"
         )
 

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 _ABSOLUTE_PATH_PATTERN: Final = re.compile(r"(?<![\w\\/])(?:[A-Za-z]:\\|\\\\[\w.-]+\\)[^\s\"']*")
 """The pattern of a Windows path with a drive or a server."""
 
-_DISTINGUISHED_NAME: Final = re.compile(r"(?:^|,\s*)CN\s*=", re.IGNORECASE)
+_CERTIFICATE_SUBJECT_PATTERN: Final = re.compile(r"(?:^|,\s*)CN\s*=", re.IGNORECASE)
 
 
 def to_linux_path(path: str) -> str:
@@ -19,11 +19,11 @@ def to_linux_path(path: str) -> str:
     return re.sub(r"\.exe$", "", path.replace("\\", "/"), flags=re.IGNORECASE)
 
 
-def is_in_certificate_store(name: str) -> bool:
+def is_windows_certificate_name(name: str) -> bool:
     """Return whether a name is the thumbprint or the subject of a certificate, and not a file."""
     # Windows shows thumbprints with spaces, and adds an invisible character when they are copied.
     digits = re.sub(r"[\s:\u200e]", "", name)
-    return bool(re.fullmatch(r"[0-9A-Fa-f]{40}", digits) or _DISTINGUISHED_NAME.search(name))
+    return bool(re.fullmatch(r"[0-9A-Fa-f]{40}", digits) or _CERTIFICATE_SUBJECT_PATTERN.search(name))
 
 
 def find_windows_paths(texts: Iterable[str]) -> list[str]:

@@ -33,7 +33,7 @@ class AgentSection:
 
     That error has already been reported.
     """
-    type_place: PlaceInFile
+    type_place_in_file: PlaceInFile
     """The position of the agent's type in the configuration file.
 
     The type is a value in the list form of `agents`, and a key in the mapping form.
@@ -43,7 +43,7 @@ class AgentSection:
     floating_spec: Floating | None = None
     runs_on_this_host: bool = True
     """Whether the agent runs, or may run, on this host."""
-    has_cookie_tls: bool = False
+    uses_cookie_derived_tls: bool = False
     """Whether the agent is the etcd of `clusterConfig.etcd`, whose TLS is derived from the cookie."""
 
     @property
@@ -61,26 +61,26 @@ def read_agents(
     """
     if entry is None:
         return ()
-    if isinstance(entry.node, yaml.MappingNode) and _is_one_agent(entry.node):
+    if isinstance(entry.value_node, yaml.MappingNode) and _has_keys_of_single_agent(entry.value_node):
         report.add_error(
             entry.value_place, "expected a list of agents, found the keys of one; write `- ` before its first key"
         )
         return ()
-    if isinstance(entry.node, yaml.MappingNode):
-        named = read_entries(entry.node, None, report=report, path=entry.value_place.path)
+    if isinstance(entry.value_node, yaml.MappingNode):
+        named = read_entries(entry.value_node, None, report=report, path=entry.value_place.key_path)
         agents = [_read_named_agent(name, agent, report, defaults) for name, agent in named.items()]
-    elif isinstance(entry.node, yaml.SequenceNode):
+    elif isinstance(entry.value_node, yaml.SequenceNode):
         agents = [
             _read_list_item_agent(item, entry.locate_item(at), report, defaults)
-            for at, item in enumerate(entry.node.value)
+            for at, item in enumerate(entry.value_node.value)
         ]
     else:
-        report.add_error(entry.value_place, f"expected a list of agents, found {describe_node(entry.node)}")
+        report.add_error(entry.value_place, f"expected a list of agents, found {describe_node(entry.value_node)}")
         return ()
     return tuple(agents)
 
 
-def _is_one_agent(node: yaml.MappingNode) -> bool:
+def _has_keys_of_single_agent(node: yaml.MappingNode) -> bool:
     """Return whether the value of `agents` wrongly holds the keys of a single agent.
 
     A mapping from name to agent is expected there.
@@ -94,14 +94,14 @@ def _is_one_agent(node: yaml.MappingNode) -> bool:
 def _read_list_item_agent(
     node: yaml.Node, place: PlaceInFile, report: ConfigReport, defaults: Mapping[str, KeyEntry]
 ) -> AgentSection:
-    if name := _find_wrapping_name(node):
+    if name := _find_name_used_as_item_key(node):
         report.add_error(
             place, f"in a list write agentType: {format_safe_excerpt(name)}, and the other keys below that"
         )
         # The key is there, only in the wrong form. So it is not reported as missing.
-        report.misspelt_paths.add(join_key_path(place.path, "executablePath"))
+        report.misspelt_key_paths.add(join_key_path(place.key_path, "executablePath"))
         return AgentSection(
-            section=read_section(None, AgentKeys, report=report, place=place), agent_type="", type_place=place
+            section=read_section(None, AgentKeys, report=report, place=place), agent_type="", type_place_in_file=place
         )
     add_defaults = partial(with_defaults, defaults=defaults, name="")
     section = read_section(node, AgentKeys, report=report, place=place, add_defaults=add_defaults)
@@ -109,10 +109,10 @@ def _read_list_item_agent(
     if isinstance(node, yaml.MappingNode) and is_missing:
         report.add_error(place, "agentType is missing")
     agent_type = section.keys.agent_type or ""
-    return AgentSection(section=section, agent_type=agent_type, type_place=section.locate_key("agentType"))
+    return AgentSection(section=section, agent_type=agent_type, type_place_in_file=section.locate_key("agentType"))
 
 
-def _find_wrapping_name(node: yaml.Node) -> str:
+def _find_name_used_as_item_key(node: yaml.Node) -> str:
     """Return NAME if an item of the `agents` list is wrongly written as `NAME: {...}`, or else ""."""
     if not isinstance(node, yaml.MappingNode) or len(node.value) != 1:
         return ""
@@ -126,15 +126,15 @@ def _find_wrapping_name(node: yaml.Node) -> str:
 def _read_named_agent(
     name: str, entry: KeyEntry, report: ConfigReport, defaults: Mapping[str, KeyEntry]
 ) -> AgentSection:
-    node = None if is_null(entry.node) else entry.node
+    node = None if is_null(entry.value_node) else entry.value_node
     add_defaults = partial(with_defaults, defaults=defaults, name=name)
     section = read_section(node, AgentKeys, report=report, place=entry.value_place, add_defaults=add_defaults)
     if "agentType" in section.entries:
         agent_type = section.keys.agent_type or ""
-        return AgentSection(section=section, agent_type=agent_type, type_place=section.locate_key("agentType"))
+        return AgentSection(section=section, agent_type=agent_type, type_place_in_file=section.locate_key("agentType"))
     if problem := find_name_error(name):
         report.add_error(entry.key_place, problem)
-    return AgentSection(section=section, agent_type="" if problem else name, type_place=entry.key_place)
+    return AgentSection(section=section, agent_type="" if problem else name, type_place_in_file=entry.key_place)
 
 
 def check_unique_agent_types(agents: Iterable[AgentSection], report: ConfigReport) -> None:
@@ -144,8 +144,8 @@ def check_unique_agent_types(agents: Iterable[AgentSection], report: ConfigRepor
         # Files and actors are named after types, and commands find them in any case.
         name = agent.agent_type.lower()
         if name and name in first:
-            where = first[name].describe_line_relative_to(agent.type_place)
+            where = first[name].describe_line_relative_to(agent.type_place_in_file)
             report.add_error(
-                agent.type_place, f"the agent type {agent.agent_type} is already in {where}; use another name"
+                agent.type_place_in_file, f"the agent type {agent.agent_type} is already in {where}; use another name"
             )
-        first.setdefault(name, agent.type_place)
+        first.setdefault(name, agent.type_place_in_file)

@@ -10,7 +10,7 @@ import yaml
 from quaestor_actors.config.keys.sections import read_section
 from quaestor_actors.config.yaml.lists import to_list_node
 from quaestor_actors.config.yaml.values import is_null, parse_boolean
-from quaestor_actors.core.keys.agent import JOB_KEYS, PROBE_KEYS, SERVICE_KEYS, AgentKeys
+from quaestor_actors.core.keys.agent import JOB_ONLY_KEYS, PROBE_KIND_BY_CONFIG_KEY, SERVICE_ONLY_KEYS, AgentKeys
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER
 
 if TYPE_CHECKING:
@@ -23,11 +23,11 @@ _PER_AGENT_KEYS: Final = ("agentType", "ports", "schedule")
 _KEYS_MERGED_BY_NAME: Final = frozenset({"environmentVariables", "rlimits"})
 
 
-def read_defaults(entry: KeyEntry | None, report: ConfigReport) -> dict[str, KeyEntry]:
+def read_agent_defaults(entry: KeyEntry | None, report: ConfigReport) -> dict[str, KeyEntry]:
     """Return the valid entries of `agentDefaults`, and report the invalid ones."""
     if entry is None:
         return {}
-    section = read_section(entry.node, AgentKeys, report=report, place=entry.value_place)
+    section = read_section(entry.value_node, AgentKeys, report=report, place=entry.value_place)
     for key in section.entries.keys() & _PER_AGENT_KEYS:
         report.add_error(section.entries[key].key_place, "belongs to one agent; move it there")
     return {key: each for key, each in section.entries.items() if key not in {*section.invalid_keys, *_PER_AGENT_KEYS}}
@@ -40,14 +40,14 @@ def with_defaults(own: Mapping[str, KeyEntry], *, defaults: Mapping[str, KeyEntr
 
     Args:
         own: the agent's entries.
-        defaults: from `read_defaults`.
+        defaults: from `read_agent_defaults`.
         name: the agent's key in a mapping of agents; empty in a list.
     """
     name = _get_scalar_text(own.get("agentType")) or name
     if name == KEY_VALUE_STORE or (name == LOAD_BALANCER and "executablePath" not in own):
         # The cluster knows how its own parts are started and checked.
         return dict(own)
-    conflicting_keys = _find_conflicting_keys(own, defaults)
+    conflicting_keys = _find_conflicting_default_keys(own, defaults)
     entries = {key: entry for key, entry in defaults.items() if key not in conflicting_keys}
     if "dependsOn" in entries:
         entries["dependsOn"] = _remove_self_dependency(entries["dependsOn"], name)
@@ -57,16 +57,16 @@ def with_defaults(own: Mapping[str, KeyEntry], *, defaults: Mapping[str, KeyEntr
 
 
 def _get_scalar_text(entry: KeyEntry | None) -> str:
-    node = None if entry is None else entry.node
+    node = None if entry is None else entry.value_node
     return node.value if isinstance(node, yaml.ScalarNode) and not is_null(node) else ""
 
 
-def _find_conflicting_keys(own: Mapping[str, KeyEntry], defaults: Mapping[str, KeyEntry]) -> set[str]:
+def _find_conflicting_default_keys(own: Mapping[str, KeyEntry], defaults: Mapping[str, KeyEntry]) -> set[str]:
     """Return the default keys that would contradict the agent's own keys."""
-    given = {key for key, entry in own.items() if not is_null(entry.node)}
+    given = {key for key, entry in own.items() if not is_null(entry.value_node)}
     probe = _get_scalar_text(own.get("probe") or defaults.get("probe")).lower()
-    conflicting_keys = {key for key, needed in PROBE_KEYS.items() if probe != needed}
-    conflicting_keys |= SERVICE_KEYS if "schedule" in given else JOB_KEYS
+    conflicting_keys = {key for key, needed in PROBE_KIND_BY_CONFIG_KEY.items() if probe != needed}
+    conflicting_keys |= SERVICE_ONLY_KEYS if "schedule" in given else JOB_ONLY_KEYS
     if parse_boolean(_get_scalar_text(own.get("neverRunTwice"))) is True:
         conflicting_keys.add("maxSurge")
     if "floating" in given:
@@ -80,22 +80,22 @@ def _find_conflicting_keys(own: Mapping[str, KeyEntry], defaults: Mapping[str, K
 
 def _merge_with_default(key: str, default: KeyEntry, own: KeyEntry) -> KeyEntry:
     """Return an agent's entry for a key, merged with the default if the key's values can be combined."""
-    first, node = default.node, own.node
+    first, node = default.value_node, own.value_node
     if key in _KEYS_MERGED_BY_NAME and isinstance(node, yaml.MappingNode):
         fold = str if key == "environmentVariables" else str.lower
         names = {fold(name.value) for name, _ in node.value if isinstance(name, yaml.ScalarNode)}
         pairs = [pair for pair in first.value if fold(pair[0].value) not in names] + node.value
-        return replace(own, node=yaml.MappingNode(node.tag, pairs, node.start_mark, node.end_mark))
+        return replace(own, value_node=yaml.MappingNode(node.tag, pairs, node.start_mark, node.end_mark))
     if key == "envFile" and isinstance(files := to_list_node(node), yaml.SequenceNode):
         return replace(
-            own, node=yaml.SequenceNode(files.tag, first.value + files.value, node.start_mark, node.end_mark)
+            own, value_node=yaml.SequenceNode(files.tag, first.value + files.value, node.start_mark, node.end_mark)
         )
     return own
 
 
 def _remove_self_dependency(entry: KeyEntry, name: str) -> KeyEntry:
     """Return the default `dependsOn` without the agent `name`, since it cannot depend on itself."""
-    node = entry.node
+    node = entry.value_node
     is_mapping = isinstance(node, yaml.MappingNode)
     kept = [each for each in node.value if (each[0] if is_mapping else each).value.lower() != name.lower()]
-    return replace(entry, node=type(node)(node.tag, kept, node.start_mark, node.end_mark))
+    return replace(entry, value_node=type(node)(node.tag, kept, node.start_mark, node.end_mark))

@@ -21,11 +21,11 @@ class KeyEntry:
 
     key_place: PlaceInFile
     value_place: PlaceInFile
-    node: yaml.Node
+    value_node: yaml.Node
 
     def locate_item(self, index: int) -> PlaceInFile:
         """Return the position in the file of the item at `index` in this entry's list."""
-        return locate_node(self.node.value[index], f"{self.value_place.path}[{index}]")
+        return locate_node(self.value_node.value[index], f"{self.value_place.key_path}[{index}]")
 
     def find_child(self, name: str) -> KeyEntry:
         """Return the mapping entry or list item called `name` inside this entry's value, ignoring case.
@@ -33,13 +33,17 @@ class KeyEntry:
         Raises:
             KeyError: there is no such entry or item.
         """
-        if isinstance(self.node, yaml.MappingNode):
-            for key, value in self.node.value:
+        if isinstance(self.value_node, yaml.MappingNode):
+            for key, value in self.value_node.value:
                 if isinstance(key, yaml.ScalarNode) and key.value.lower() == name.lower():
-                    path = join_key_path(self.value_place.path, key.value)
-                    return KeyEntry(key_place=locate_node(key, path), value_place=locate_node(value, path), node=value)
-        elif isinstance(self.node, yaml.SequenceNode):
-            for index, item in enumerate(self.node.value):
+                    path = join_key_path(self.value_place.key_path, key.value)
+                    return KeyEntry(
+                        key_place=locate_node(key, path), value_place=locate_node(value, path), value_node=value
+                    )
+        elif isinstance(self.value_node, yaml.SequenceNode):
+            for index, item in enumerate(self.value_node.value):
                 if isinstance(item, yaml.ScalarNode) and item.value.lower() == name.lower():
-                    return KeyEntry(key_place=self.locate_item(index), value_place=self.locate_item(index), node=item)
+                    return KeyEntry(
+                        key_place=self.locate_item(index), value_place=self.locate_item(index), value_node=item
+                    )
         raise KeyError(name)

@@ -16,7 +16,7 @@ from quaestor_actors.core.keys.declaration import ConfigKey, SectionKeys
 from quaestor_actors.core.spec import Condition
 from quaestor_actors.util.json_types import Json, JsonObject
 
-_DIALECT: Final = "http://json-schema.org/draft-07/schema#"
+_JSON_SCHEMA_DIALECT: Final = "http://json-schema.org/draft-07/schema#"
 """The URI of the JSON Schema version in use, the newest one that editors support for YAML."""
 
 _DEFINITION_NAMES: Final[Mapping[type[SectionKeys], str]] = {
@@ -38,8 +38,8 @@ _DEFINITION_NAMES: Final[Mapping[type[SectionKeys], str]] = {
 }
 
 # The schemas are as lenient as the reader: numbers and booleans as text and in quotes, a single value for a list.
-_TEXT_TYPES: Final = ["string", "number", "boolean"]
-_TEXT_RULE: Final[JsonObject] = {"type": _TEXT_TYPES}
+_SCALAR_JSON_TYPES: Final = ["string", "number", "boolean"]
+_TEXT_SCHEMA: Final[JsonObject] = {"type": _SCALAR_JSON_TYPES}
 _INTEGER_PATTERN: Final = r"^\s*[-+]?[0-9][0-9_]*(\.0*)?\s*$"
 _NUMBER_PATTERN: Final = r"^\s*[-+]?\.?[0-9][0-9_.eE+-]*\s*$"
 _PORTS_PATTERN: Final = r"[0-9]{1,5}(\s*-\s*[0-9]{1,5})?"
@@ -70,7 +70,7 @@ def build_json_schema(*, is_cluster_file: bool) -> JsonObject:
             "items": {"type": "string"},
         }
     return {
-        "$schema": _DIALECT,
+        "$schema": _JSON_SCHEMA_DIALECT,
         "title": CLUSTER_FILE if is_cluster_file else LOAD_BALANCER_FILE,
         "type": "object",
         **_build_properties(sections, at="#"),
@@ -83,7 +83,7 @@ def _build_reference(kind: type[SectionKeys]) -> JsonObject:
 
 
 def _build_definition(kind: type[SectionKeys]) -> JsonObject:
-    rules = {key.name: _build_key_rule(key, value_type) for key, value_type in kind.resolve_value_types().items()}
+    rules = {key.name: _build_key_schema(key, value_type) for key, value_type in kind.resolve_value_types().items()}
     properties = _build_properties(rules, at=f"#/definitions/{_DEFINITION_NAMES[kind]}")
     if any(key.section is kind and key.default is None for each in _DEFINITION_NAMES for key in each.list_keys()):
         # The key that has this mapping as its value states the type.
@@ -104,10 +104,10 @@ def _build_properties(rules: JsonObject, *, at: str) -> JsonObject:
     }
 
 
-def _build_key_rule(key: ConfigKey[object], value_type: object) -> JsonObject:
-    rule = _build_value_rule(value_type) if key.section is None else _build_section_rule(key.section, value_type)
+def _build_key_schema(key: ConfigKey[object], value_type: object) -> JsonObject:
+    rule = _build_value_schema(value_type) if key.section is None else _build_section_schema(key.section, value_type)
     default = {"default": key.default} if isinstance(key.default, str | int | float) and key.default != "" else {}
-    return {"description": _describe_key(key), **_allow_null(_allow_variables(rule)), **default}
+    return {"description": _describe_key(key), **_allow_null(_allow_env_placeholders(rule)), **default}
 
 
 def _describe_key(key: ConfigKey[object]) -> str:
@@ -119,33 +119,33 @@ def _describe_key(key: ConfigKey[object]) -> str:
     return without_links[0].upper() + without_links[1:]
 
 
-def _build_section_rule(kind: type[SectionKeys], value_type: object) -> JsonObject:
+def _build_section_schema(kind: type[SectionKeys], value_type: object) -> JsonObject:
     reference = _build_reference(kind)
     if get_origin(value_type) is Mapping:
         return {"type": "object", "additionalProperties": reference}
-    if value_type == value_types.SwitchedSubsection:
-        return {**_build_value_rule(bool), "type": ["object", "boolean", "string"], "allOf": [reference]}
+    if value_type == value_types.SubsectionOrBoolean:
+        return {**_build_value_schema(bool), "type": ["object", "boolean", "string"], "allOf": [reference]}
     return {"type": "object", "allOf": [reference]}
 
 
-def _build_value_rule(value_type: object) -> JsonObject:
-    if value_type in _RULES_BY_TYPE:
-        return _RULES_BY_TYPE[value_type]
+def _build_value_schema(value_type: object) -> JsonObject:
+    if value_type in _SCHEMAS_BY_TYPE:
+        return _SCHEMAS_BY_TYPE[value_type]
     if isinstance(value_type, type) and issubclass(value_type, StrEnum):
-        return _build_enum_rule(*value_type)
+        return _build_enum_schema(*value_type)
     origin, parts = get_origin(value_type), get_args(value_type)
     if origin in {Union, UnionType}:
-        return _build_value_rule(next(each for each in parts if each is not NoneType))
+        return _build_value_schema(next(each for each in parts if each is not NoneType))
     if origin is tuple:
-        return {"items": _build_value_rule(parts[0]), "type": ["array", *_TEXT_TYPES]}
+        return {"items": _build_value_schema(parts[0]), "type": ["array", *_SCALAR_JSON_TYPES]}
     if origin is Mapping:
-        return {"type": "object", "additionalProperties": _build_value_rule(parts[1])}
+        return {"type": "object", "additionalProperties": _build_value_schema(parts[1])}
     if origin is Annotated and isinstance(parts[1], value_types.Bounds):
-        return _build_number_rule(parts[1], is_whole=parts[0] is int)
-    return _build_value_rule(parts[0])
+        return _build_number_schema(parts[1], is_whole=parts[0] is int)
+    return _build_value_schema(parts[0])
 
 
-def _build_number_rule(bounds: value_types.Bounds, *, is_whole: bool) -> JsonObject:
+def _build_number_schema(bounds: value_types.Bounds, *, is_whole: bool) -> JsonObject:
     limits = {"exclusiveMinimum" if bounds.excludes_minimum else "minimum": bounds.minimum, "maximum": bounds.maximum}
     return {
         **dict(sorted(limits.items())),
@@ -154,15 +154,15 @@ def _build_number_rule(bounds: value_types.Bounds, *, is_whole: bool) -> JsonObj
     }
 
 
-def _allow_variables(rule: JsonObject) -> JsonObject:
+def _allow_env_placeholders(rule: JsonObject) -> JsonObject:
     """Return a schema that also accepts text with `{env:NAME}`, whose value only the launcher knows."""
     changed = dict(rule)
     for keyword, value in rule.items():
         match keyword, value:
             case "items" | "additionalProperties", Mapping():
-                changed[keyword] = _allow_variables(value)
+                changed[keyword] = _allow_env_placeholders(value)
             case "anyOf", list():
-                changed[keyword] = [_allow_variables(each) for each in value]
+                changed[keyword] = [_allow_env_placeholders(each) for each in value]
             case "pattern", str():
                 changed[keyword] = rf"{value}|\{{env:\w+"
     return changed
@@ -175,7 +175,7 @@ def _allow_null(rule: JsonObject) -> JsonObject:
     return {**rule, keyword: [*choices, null] if isinstance(choices, list) else [choices, null]}
 
 
-def _build_enum_rule(*words: str) -> JsonObject:
+def _build_enum_schema(*words: str) -> JsonObject:
     """Return the schema that accepts one of `words`, ignoring case.
 
     Editors suggest the spelling given here.
@@ -198,44 +198,44 @@ def _build_other_case_pattern(word: str) -> str:
     return f"^(?!{word}$){_build_any_case_pattern(word)[1:]}"
 
 
-def _build_integer_rule(**limits: int) -> JsonObject:
+def _build_integer_schema(**limits: int) -> JsonObject:
     return {"type": ["integer", "string"], **limits, "pattern": _INTEGER_PATTERN}
 
 
-_PORT_RULE: Final = _build_integer_rule(minimum=1, maximum=MAX_PORT)
-_RLIMIT_RULE: Final[JsonObject] = {"anyOf": [_build_integer_rule(minimum=0), _build_enum_rule("unlimited")]}
+_PORT_SCHEMA: Final = _build_integer_schema(minimum=1, maximum=MAX_PORT)
+_RLIMIT_SCHEMA: Final[JsonObject] = {"anyOf": [_build_integer_schema(minimum=0), _build_enum_schema("unlimited")]}
 
-_RULES_BY_TYPE: Final[Mapping[object, JsonObject]] = {
-    str: _TEXT_RULE,
+_SCHEMAS_BY_TYPE: Final[Mapping[object, JsonObject]] = {
+    str: _TEXT_SCHEMA,
     bool: {"type": ["boolean", "string"], "pattern": _build_any_case_pattern(*BOOLEAN_WORDS)},
-    object: {"type": ["array", "object", *_TEXT_TYPES]},
+    object: {"type": ["array", "object", *_SCALAR_JSON_TYPES]},
     Mapping[str, object]: {"additionalProperties": True, "type": "object"},
     value_types.ClassName: {"type": "string", "pattern": r"^[A-Za-z_][\w.]*:[A-Za-z_][\w.]*$"},
-    value_types.Conditions: {
-        "type": ["object", "array", *_TEXT_TYPES],
-        "additionalProperties": _build_enum_rule(*Condition),
-        "items": _TEXT_RULE,
+    value_types.DependencyConditions: {
+        "type": ["object", "array", *_SCALAR_JSON_TYPES],
+        "additionalProperties": _build_enum_schema(*Condition),
+        "items": _TEXT_SCHEMA,
     },
     value_types.FrontendCount: {
-        "anyOf": [_build_integer_rule(minimum=1, maximum=MAX_FRONTENDS), _build_enum_rule("auto")]
+        "anyOf": [_build_integer_schema(minimum=1, maximum=MAX_FRONTENDS), _build_enum_schema("auto")]
     },
-    value_types.Port: _PORT_RULE,
-    value_types.ShutdownActionName: _build_enum_rule("None", "Kill"),
+    value_types.Port: _PORT_SCHEMA,
+    value_types.ShutdownActionName: _build_enum_schema("None", "Kill"),
     value_types.Umask: {"type": ["string", "integer"], "pattern": "^(0[oO])?[0-7]{1,5}$"},
     tuple[value_types.Endpoint, ...]: {
         "type": ["array", "string"],
         "items": {"type": "string", "pattern": r"^[^/\s]+:[0-9]{1,5}$"},
     },
     tuple[value_types.Port, ...]: {
-        **_PORT_RULE,
+        **_PORT_SCHEMA,
         "type": ["array", "integer", "string"],
-        "items": {**_PORT_RULE, "pattern": rf"^\s*{_PORTS_PATTERN}\s*$"},
+        "items": {**_PORT_SCHEMA, "pattern": rf"^\s*{_PORTS_PATTERN}\s*$"},
         "pattern": rf"^\s*{_PORTS_PATTERN}(\s*,\s*{_PORTS_PATTERN})*\s*$",
     },
     Mapping[value_types.RlimitName, value_types.RlimitValue]: {
         "type": "object",
-        "properties": dict.fromkeys(RLIMIT_NAMES, _RLIMIT_RULE),
-        "patternProperties": {_build_other_case_pattern(name): _RLIMIT_RULE for name in RLIMIT_NAMES},
+        "properties": dict.fromkeys(RLIMIT_NAMES, _RLIMIT_SCHEMA),
+        "patternProperties": {_build_other_case_pattern(name): _RLIMIT_SCHEMA for name in RLIMIT_NAMES},
         "additionalProperties": False,
     },
 }

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
     from pydantic_core import ErrorDetails
 
-_EXPECTED_BY_ERROR_TYPE: Final = {
+_EXPECTED_VALUE_BY_ERROR_TYPE: Final = {
     "int_type": "a whole number",
     "float_type": "a number",
     "finite_number": "a finite number",
@@ -31,7 +31,7 @@ _BOUNDS_BY_ERROR_TYPE: Final = {
     "greater_than_equal": ("ge", "a number not below"),
     "less_than_equal": ("le", "a number not above"),
 }
-_SIMILARITY_THRESHOLD: Final = 0.7
+_MISSPELT_KEY_SIMILARITY: Final = 0.7
 """The similarity, from 0 to 1, at which an unknown key counts as a typo of a known one.
 
 `prot` and `port` are above it, and `secrets` and `useTLS` are below.
@@ -50,12 +50,12 @@ def describe_validation_error(error: ErrorDetails, node: yaml.Node) -> str:
     if kind == "rule":
         return error["msg"]
     if kind == "expected":
-        return f"expected {error['msg']}, found {describe_node(node)}{_suggest_our_value(error['msg'], node)}"
+        return f"expected {error['msg']}, found {describe_node(node)}{_suggest_equivalent_value(error['msg'], node)}"
     if kind in _BOUNDS_BY_ERROR_TYPE:
         name, expected = _BOUNDS_BY_ERROR_TYPE[kind]
         limit = error.get("ctx", {})[name]
         return f"expected {expected} {limit:.0f}, found {describe_node(node).removeprefix('the number ')}"
-    expected = _EXPECTED_BY_ERROR_TYPE.get(kind, "another value")
+    expected = _EXPECTED_VALUE_BY_ERROR_TYPE.get(kind, "another value")
     return f"expected {expected}, found {describe_node(node)}{_build_type_hint(kind, node)}"
 
 
@@ -63,7 +63,7 @@ def _build_type_hint(kind: str, node: yaml.Node) -> str:
     match kind, node:
         case "int_type", yaml.ScalarNode() if re.fullmatch(r"\d+ *- *\d+", node.value):
             return " (the lower port comes first)"
-        case (("int_type" | "float_type"), yaml.ScalarNode()) if _has_more_than_a_number(node.value):
+        case (("int_type" | "float_type"), yaml.ScalarNode()) if _is_number_with_extra_text(node.value):
             return " (write only the number, with a decimal point; the key names the unit)"
         case "string_type", yaml.ScalarNode():
             return " (write '' for empty text)" if is_null(node) else " (put it in quotes)"
@@ -79,7 +79,7 @@ def _build_type_hint(kind: str, node: yaml.Node) -> str:
             return ""
 
 
-def _has_more_than_a_number(text: str) -> bool:
+def _is_number_with_extra_text(text: str) -> bool:
     return isinstance(parse_number(text), str) and re.match(r"\s*[-+]?\.?\d", text) is not None
 
 
@@ -89,7 +89,7 @@ def _list_text_items(node: yaml.SequenceNode) -> list[str]:
     return texts if len(texts) == len(node.value) else []
 
 
-def _suggest_our_value(words: str, node: yaml.Node) -> str:
+def _suggest_equivalent_value(words: str, node: yaml.Node) -> str:
     """Return a hint with quaestor's word for a value that the user wrote as another tool spells it.
 
     There is a hint only if that word is among the expected values.
@@ -127,7 +127,7 @@ def guess_intended_key(key: str, known: tuple[str, ...]) -> str | None:
     if ours := find_key_for_synonym(key, known):
         return ours
     by_lower = {name.lower(): name for name in known}
-    close = get_close_matches(key.lower()[:100], by_lower, n=1, cutoff=_SIMILARITY_THRESHOLD)
+    close = get_close_matches(key.lower()[:100], by_lower, n=1, cutoff=_MISSPELT_KEY_SIMILARITY)
     return by_lower[close[0]] if close else None
 
 

@@ -29,15 +29,15 @@ _IGNORED_KEY_WARNINGS: Final = {
 Only .NET or the original project's first release reads these keys.
 """
 
-_BALANCER_PROGRAM_PATTERN: Final = re.compile(r"(?:.*[\\/])?quaestor(?:-loadbalancer)?\.exe", re.IGNORECASE)
+_WINDOWS_BALANCER_EXE_PATTERN: Final = re.compile(r"(?:.*[\\/])?quaestor(?:-loadbalancer)?\.exe", re.IGNORECASE)
 """The pattern of a path to the Windows balancer executable of the original .NET project."""
 
-_PROCESS_KEYS: Final = frozenset(
+_PROCESS_LAUNCH_KEYS: Final = frozenset(
     {"executablepath", "commandlinearguments", "environmentvariables", "recyclingintervalhours"}
 )
 
 
-def translate_original_keys(root: yaml.Node, report: ConfigReport, *, starts_agents: bool) -> yaml.Node:
+def translate_legacy_keys(root: yaml.Node, report: ConfigReport, *, starts_agents: bool) -> yaml.Node:
     """Return a YAML document with its legacy keys translated, and warn of keys without effect.
 
     Args:
@@ -47,11 +47,11 @@ def translate_original_keys(root: yaml.Node, report: ConfigReport, *, starts_age
     """
     if not isinstance(root, yaml.MappingNode):
         return root
-    recycling_hours = _find_entries(_find_value(root, "clusterconfig"), "memberrecyclingintervalhours")
+    recycling_hours = _find_mapping_entries(_find_mapping_value(root, "clusterconfig"), "memberrecyclingintervalhours")
     pairs: NodePairs = []
     for key, value in root.value:
         match _get_lowercase_key(key):
-            case "serverconfig" if _find_value(root, "loadbalancerconfig") is None:
+            case "serverconfig" if _find_mapping_value(root, "loadbalancerconfig") is None:
                 pairs.append((_build_scalar_node(key, "loadBalancerConfig"), value))
             case "serverconfig":
                 report.warn(locate_node(key, key.value), "has no effect beside loadBalancerConfig; remove it")
@@ -65,7 +65,7 @@ def translate_original_keys(root: yaml.Node, report: ConfigReport, *, starts_age
                 pairs.append(
                     (
                         key,
-                        _translate_agents(
+                        _translate_legacy_agents(
                             value, recycling_hours, key.value, report if starts_agents else ConfigReport(file="")
                         ),
                     )
@@ -75,13 +75,13 @@ def translate_original_keys(root: yaml.Node, report: ConfigReport, *, starts_age
     return _build_mapping_node(root, pairs)
 
 
-def _translate_agents(node: yaml.Node, recycling_hours: NodePairs, path: str, report: ConfigReport) -> yaml.Node:
+def _translate_legacy_agents(node: yaml.Node, recycling_hours: NodePairs, path: str, report: ConfigReport) -> yaml.Node:
     """Translate the legacy keys of all agents, keeping `agents` as a list or as a mapping."""
     if isinstance(node, yaml.MappingNode):
         named = [
             (
                 key,
-                _translate_agent(
+                _translate_legacy_agent(
                     value, _get_scalar_text(key), recycling_hours, join_key_path(path, _get_scalar_text(key)), report
                 ),
             )
@@ -90,13 +90,14 @@ def _translate_agents(node: yaml.Node, recycling_hours: NodePairs, path: str, re
         return _build_mapping_node(node, named)
     if isinstance(node, yaml.SequenceNode):
         listed = [
-            _translate_agent(item, "", recycling_hours, f"{path}[{at}]", report) for at, item in enumerate(node.value)
+            _translate_legacy_agent(item, "", recycling_hours, f"{path}[{at}]", report)
+            for at, item in enumerate(node.value)
         ]
         return yaml.SequenceNode(node.tag, listed, node.start_mark, node.end_mark, node.flow_style)
     return node
 
 
-def _translate_agent(
+def _translate_legacy_agent(
     node: yaml.Node, name: str, recycling_hours: NodePairs, path: str, report: ConfigReport
 ) -> yaml.Node:
     """Return an agent's YAML node with its legacy keys translated.
@@ -105,23 +106,26 @@ def _translate_agent(
     """
     if not isinstance(node, yaml.MappingNode):
         return node
-    agent_type = _get_scalar_text(_find_value(node, "agenttype")) or name
-    program = _find_value(node, "executablepath")
-    pairs = [pair for pair in node.value if not _is_default_wait(pair)]
+    agent_type = _get_scalar_text(_find_mapping_value(node, "agenttype")) or name
+    program = _find_mapping_value(node, "executablepath")
+    pairs = [pair for pair in node.value if not _is_zero_startup_wait(pair)]
     if (
         agent_type == LOAD_BALANCER
         and program is not None
-        and _BALANCER_PROGRAM_PATTERN.fullmatch(_get_scalar_text(program))
+        and _WINDOWS_BALANCER_EXE_PATTERN.fullmatch(_get_scalar_text(program))
     ):
         message = "a Windows program; the built-in balancer runs instead"
         report.warn(locate_node(program, join_key_path(path, "executablePath")), message)
-        pairs = [pair for pair in pairs if _get_lowercase_key(pair[0]) not in _PROCESS_KEYS]
-    elif agent_type not in {LOAD_BALANCER, KEY_VALUE_STORE} and _find_value(node, "recyclingintervalhours") is None:
+        pairs = [pair for pair in pairs if _get_lowercase_key(pair[0]) not in _PROCESS_LAUNCH_KEYS]
+    elif (
+        agent_type not in {LOAD_BALANCER, KEY_VALUE_STORE}
+        and _find_mapping_value(node, "recyclingintervalhours") is None
+    ):
         pairs += [(_build_scalar_node(key, "recyclingIntervalHours"), value) for key, value in recycling_hours]
     return _build_mapping_node(node, pairs)
 
 
-def _find_entries(node: yaml.Node | None, name: str) -> NodePairs:
+def _find_mapping_entries(node: yaml.Node | None, name: str) -> NodePairs:
     """Return the entries of a mapping whose key, in lower case, is `name`."""
     return (
         [pair for pair in node.value if _get_lowercase_key(pair[0]) == name]
@@ -130,11 +134,11 @@ def _find_entries(node: yaml.Node | None, name: str) -> NodePairs:
     )
 
 
-def _find_value(node: yaml.Node, name: str) -> yaml.Node | None:
-    return next((value for _, value in _find_entries(node, name)), None)
+def _find_mapping_value(node: yaml.Node, name: str) -> yaml.Node | None:
+    return next((value for _, value in _find_mapping_entries(node, name)), None)
 
 
-def _is_default_wait(pair: tuple[yaml.Node, yaml.Node]) -> bool:
+def _is_zero_startup_wait(pair: tuple[yaml.Node, yaml.Node]) -> bool:
     """Return whether a YAML entry is `startupWaitSeconds: 0`, the legacy way to ask for the default."""
     key, value = pair
     return (

@@ -14,7 +14,7 @@ from quaestor_actors.core.placeholders import HOST_NAME_PLACEHOLDER, PORT_PLACEH
 _PLACEHOLDER_PATTERN: Final = re.compile(r"(?<![{$])\{([A-Za-z][\w-]*)\}", re.ASCII)
 _DOLLAR_PLACEHOLDER_PATTERN: Final = re.compile(r"\$(\{HostName\}|\{Port\})")
 
-_SIMILARITY_THRESHOLD: Final = 0.82
+_MISSPELLING_SIMILARITY: Final = 0.82
 """The similarity, from 0 to 1, above which a name counts as a misspelt placeholder.
 
 `Ports` and `Hostnam` are above it, and `Part` and `UserName` are below.
@@ -42,4 +42,4 @@ def _is_misspelling(name: str, known: str) -> bool:
         return True
     if not name[0].isupper():
         return False
-    return name == "Host" == known[:4] or SequenceMatcher(None, normalized_name, ours).ratio() > _SIMILARITY_THRESHOLD
+    return name == "Host" == known[:4] or SequenceMatcher(None, normalized_name, ours).ratio() > _MISSPELLING_SIMILARITY

@@ -16,13 +16,13 @@ if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport
 
 
-def read_plain_data(node: yaml.Node, path: str, report: ConfigReport) -> Json:
+def read_json_value(node: yaml.Node, path: str, report: ConfigReport) -> Json:
     """Convert a YAML node to JSON data, and report duplicate keys and values that JSON cannot hold.
 
     Sequences become real lists.
     """
     if isinstance(node, yaml.SequenceNode):
-        return [read_plain_data(item, f"{path}[{at}]", report) for at, item in enumerate(node.value)]
+        return [read_json_value(item, f"{path}[{at}]", report) for at, item in enumerate(node.value)]
     if not isinstance(node, yaml.MappingNode):
         value = parse_scalar(node)
         if isinstance(value, float) and not math.isfinite(value):
@@ -35,5 +35,5 @@ def read_plain_data(node: yaml.Node, path: str, report: ConfigReport) -> Json:
         elif key.value in found:
             report.add_error(locate_node(key, join_key_path(path, key.value)), "duplicate key; remove one")
         else:
-            found[key.value] = read_plain_data(value, join_key_path(path, key.value), report)
+            found[key.value] = read_json_value(value, join_key_path(path, key.value), report)
     return found

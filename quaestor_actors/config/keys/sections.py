@@ -62,7 +62,7 @@ class ConfigSection(Generic[KeysT]):
 
     def format_key_path(self, key: str) -> str:
         """Return a key's full dotted path for error messages, such as `clusterConfig.name`."""
-        return join_key_path(self.place.path, key)
+        return join_key_path(self.place.key_path, key)
 
 
 def read_entries(
@@ -97,10 +97,10 @@ def read_entries(
         if known_keys is not None and text.lower() not in proper:
             report.add_error(key, describe_unknown_key(text, known_keys))
             if meant := guess_intended_key(text, known_keys):
-                report.misspelt_paths.add(join_key_path(path, meant))
+                report.misspelt_key_paths.add(join_key_path(path, meant))
             continue
-        value = locate_node(value_node, key.path)
-        entries[proper.get(text.lower(), text)] = KeyEntry(key_place=key, value_place=value, node=value_node)
+        value = locate_node(value_node, key.key_path)
+        entries[proper.get(text.lower(), text)] = KeyEntry(key_place=key, value_place=value, value_node=value_node)
     return entries
 
 
@@ -123,24 +123,24 @@ def read_section(
         place: the place of the mapping in the file.
         add_defaults: returns the entries of the mapping together with those that it gets from elsewhere.
     """
-    entries = {} if node is None else read_entries(node, kind.list_key_names(), report=report, path=place.path)
+    entries = {} if node is None else read_entries(node, kind.list_key_names(), report=report, path=place.key_path)
     warn_of_unintended_values(entries, report)
     entries = add_defaults(entries)
     # A key with nothing after the colon counts as absent.
     entries = {
-        key: _expand_list_shorthand(key, entry, kind) for key, entry in entries.items() if not is_null(entry.node)
+        key: _expand_list_shorthand(key, entry, kind) for key, entry in entries.items() if not is_null(entry.value_node)
     }
     values = {
-        key: to_plain_value(entry.node, keeps_text=_should_keep_as_text(key, entry.node))
+        key: to_plain_value(entry.value_node, keeps_text=_should_keep_as_text(key, entry.value_node))
         for key, entry in entries.items()
     }
-    broken = _report_duplicate_names(entries, report) | _report_wrong_values(
+    broken = _report_duplicate_names(entries, report) | _report_invalid_values(
         kind, values, entries=entries, report=report
     )
     broken |= {
         key
         for key in kind.list_key_names()
-        if key not in entries and join_key_path(place.path, key) in report.misspelt_paths
+        if key not in entries and join_key_path(place.key_path, key) in report.misspelt_key_paths
     }
     usable = {key: value for key, value in values.items() if key not in broken}
     return ConfigSection(keys=validate_keys(kind, usable), entries=entries, invalid_keys=broken, place=place)
@@ -156,9 +156,11 @@ def _should_keep_as_text(key: str, node: yaml.Node) -> bool:
 
 def _expand_list_shorthand(key: str, entry: KeyEntry, kind: type[SectionKeys]) -> KeyEntry:
     if key == "ports":
-        return replace(entry, node=expand_port_ranges(entry.node))
+        return replace(entry, value_node=expand_port_ranges(entry.value_node))
     return (
-        replace(entry, node=to_list_node(entry.node)) if key in {*kind.find_list_valued_keys(), "dependsOn"} else entry
+        replace(entry, value_node=to_list_node(entry.value_node))
+        if key in {*kind.find_list_valued_keys(), "dependsOn"}
+        else entry
     )
 
 
@@ -170,7 +172,7 @@ def _report_duplicate_names(entries: dict[str, KeyEntry], report: ConfigReport) 
         fold = str if key == "environmentVariables" else str.lower
         noun = "variable" if key == "environmentVariables" else "name"
         first_lines: dict[str, int] = {}
-        for place, name in _iter_names(entries[key], report):
+        for place, name in _iter_names_in_entry(entries[key], report):
             if fold(name) in first_lines:
                 report.add_error(place, f"duplicate {noun}; it is already in line {first_lines[fold(name)]}")
             first_lines.setdefault(fold(name), place.line)
@@ -180,25 +182,25 @@ def _report_duplicate_names(entries: dict[str, KeyEntry], report: ConfigReport) 
     return frozenset(broken)
 
 
-def _iter_names(entry: KeyEntry, report: ConfigReport) -> Iterator[tuple[PlaceInFile, str]]:
+def _iter_names_in_entry(entry: KeyEntry, report: ConfigReport) -> Iterator[tuple[PlaceInFile, str]]:
     """Yield the names in an entry's value, which are the keys of a mapping or the items of a list.
 
     Names that are not text are skipped, and reported if they are keys.
     """
-    if isinstance(entry.node, yaml.MappingNode):
-        for node, _ in entry.node.value:
-            place = locate_node(node, entry.value_place.path)
+    if isinstance(entry.value_node, yaml.MappingNode):
+        for node, _ in entry.value_node.value:
+            place = locate_node(node, entry.value_place.key_path)
             if isinstance(node, yaml.ScalarNode):
-                yield place.with_path(join_key_path(place.path, node.value)), node.value
+                yield place.with_key_path(join_key_path(place.key_path, node.value)), node.value
             else:
                 report.add_error(place, f"expected text as the key, found {describe_node(node)}")
-    elif isinstance(entry.node, yaml.SequenceNode):
-        for index, node in enumerate(entry.node.value):
+    elif isinstance(entry.value_node, yaml.SequenceNode):
+        for index, node in enumerate(entry.value_node.value):
             if isinstance(node, yaml.ScalarNode):
                 yield entry.locate_item(index), node.value
 
 
-def _report_wrong_values(
+def _report_invalid_values(
     kind: type[KeysT], values: dict[str, Value], *, entries: dict[str, KeyEntry], report: ConfigReport
 ) -> frozenset[str]:
     """Report the values that fail pydantic's validation, and return their keys."""
@@ -217,14 +219,14 @@ def _report_wrong_values(
 
 def _locate_validation_error(entry: KeyEntry, error: ErrorDetails) -> tuple[PlaceInFile, yaml.Node]:
     """Return the position in the file and the YAML node that a pydantic error refers to."""
-    place, node = entry.value_place, entry.node
+    place, node = entry.value_place, entry.value_node
     of_key = error["loc"][2:] == ("[key]",)
     for step in error["loc"][1:2]:
         if isinstance(step, int):
             node = node.value[step]
-            place = locate_node(node, f"{place.path}[{step}]")
+            place = locate_node(node, f"{place.key_path}[{step}]")
         elif isinstance(node, yaml.MappingNode):
             found = [pair for pair in node.value if getattr(pair[0], "value", None) == step]
             node = found[0][0 if of_key else 1]
-            place = locate_node(node, join_key_path(place.path, step))
+            place = locate_node(node, join_key_path(place.key_path, step))
     return place, node

@@ -148,12 +148,12 @@ _VALUES_BY_SYNONYM: Final = _index_by_synonym(_SYNONYMS_BY_VALUE)
 
 def find_key_for_synonym(name: str, known: Container[str]) -> str | None:
     """Return the key in `known` that other tools call `name`, or None if there is none."""
-    return _find_first_known(_KEYS_BY_SYNONYM, name, known)
+    return _look_up_known_synonym(_KEYS_BY_SYNONYM, name, known)
 
 
 def find_value_for_synonym(word: str, known: Container[str]) -> str | None:
     """Return the value in `known` that other tools call `word`, or None if there is none."""
-    return _find_first_known(_VALUES_BY_SYNONYM, word, known)
+    return _look_up_known_synonym(_VALUES_BY_SYNONYM, word, known)
 
 
 def find_advice_for_key(name: str) -> str | None:
@@ -161,7 +161,7 @@ def find_advice_for_key(name: str) -> str | None:
     return next(iter(_ADVICE_BY_FOREIGN_KEY.get(_normalize_name(name), ())), None)
 
 
-def _find_first_known(table: Mapping[str, list[str]], name: str, known: Container[str]) -> str | None:
+def _look_up_known_synonym(table: Mapping[str, list[str]], name: str, known: Container[str]) -> str | None:
     return next((ours for ours in table.get(_normalize_name(name), ()) if ours in known), None)
 
 

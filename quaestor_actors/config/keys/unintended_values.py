@@ -30,12 +30,12 @@ _COMMAND_KEYS: Final = frozenset({"commandLineArguments", "probeCommand"})
 _PATH_KEY_PATTERN: Final = re.compile(r".*(?:Path|Directory|File|ertificate)")
 """The pattern of the names of configuration keys whose value is a path."""
 
-_NAME_KEYS: Final = frozenset({"name", "agentType", "serviceNames"})
+_IDENTIFIER_KEYS: Final = frozenset({"name", "agentType", "serviceNames"})
 """The keys whose values are names that users also type in commands, on other hosts or in clients."""
 
 _SHELL_TOKEN_PATTERN: Final = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\.|[^ \t\r\n'"\\]""", re.DOTALL)
-_SHELL_WORD: Final = re.compile(rf"(?:{_SHELL_TOKEN_PATTERN.pattern})+", re.DOTALL)
-_LOST_BACKSLASH: Final = re.compile(r"""\\[^\s\\"'$`!#&()*;<>?\[\]{}|~^]""")
+_SHELL_WORD_PATTERN: Final = re.compile(rf"(?:{_SHELL_TOKEN_PATTERN.pattern})+", re.DOTALL)
+_NEEDLESS_BACKSLASH_PATTERN: Final = re.compile(r"""\\[^\s\\"'$`!#&()*;<>?\[\]{}|~^]""")
 """The pattern of a backslash before an ordinary character, which shell-style splitting drops.
 
 No shell needs it there, so the user probably wants it in the value.
@@ -54,7 +54,7 @@ _ASCII_BY_TYPOGRAPHIC: Final = {
 Office programs and web pages substitute these characters for the typed ones.
 """
 
-_IN_TYPOGRAPHIC_QUOTES: Final = re.compile(
+_TYPOGRAPHIC_QUOTED_PATTERN: Final = re.compile(
     f"[{_TYPOGRAPHIC_DOUBLE_QUOTES}{_TYPOGRAPHIC_SINGLE_QUOTES}].*[{_TYPOGRAPHIC_DOUBLE_QUOTES}{_TYPOGRAPHIC_SINGLE_QUOTES}]",
     re.DOTALL,
 )
@@ -71,7 +71,7 @@ _UNESCAPED_WINDOWS_PATH: Final = re.compile(r"\b[A-Za-z]:[\a\b\t\n\v\f\r\x1b]")
 That happens in double quotes, where `\\t` is a tab.
 """
 
-_USUAL_VARIABLES: Final = frozenset(
+_COMMON_SHELL_VARIABLES: Final = frozenset(
     {"HOME", "HOSTNAME", "LD_LIBRARY_PATH", "LOGNAME", "PATH", "PWD", "PYTHONPATH", "SHELL", "TMPDIR", "USER"}
 )
 _VARIABLE_REFERENCE_PATTERN: Final = re.compile(r"\$(?:\{(\w+)\}|(\w+))", re.ASCII)
@@ -85,43 +85,43 @@ def warn_of_unintended_values(entries: Mapping[str, KeyEntry], report: ConfigRep
         report: collects the warnings.
     """
     for key, entry in entries.items():
-        if is_null(entry.node):
-            if entry.node.value == "~" and _PATH_KEY_PATTERN.fullmatch(key):
+        if is_null(entry.value_node):
+            if entry.value_node.value == "~" and _PATH_KEY_PATTERN.fullmatch(key):
                 report.warn(entry.value_place, "~ means no value in YAML; write the path in full")
             continue
         for place, node in _iter_scalars(entry):
-            _warn_of_typography(node, place, report)
-            if key in _NAME_KEYS and not unicodedata.is_normalized("NFC", node.value):
+            _warn_of_pasted_characters(node, place, report)
+            if key in _IDENTIFIER_KEYS and not unicodedata.is_normalized("NFC", node.value):
                 why = "its accents are separate characters, as macOS stores them"
                 report.warn(place, f"{why}; type the name again, or clients and commands will not find it")
             if (key in _COMMAND_KEYS or key == "environmentVariables") and _ACCIDENTAL_COMMENT_PATTERN.match(
-                _read_text_after(node)
+                _read_text_after_value(node)
             ):
                 # The message does not show the value, which may be half of a password.
                 report.warn(
                     place, "ends before the #, which begins a comment; put the value in quotes if the # belongs to it"
                 )
-        if key in _COMMAND_KEYS and isinstance(entry.node, yaml.ScalarNode):
-            _warn_of_shell_splitting(entry.node.value, entry.value_place, report)
-        if key == "environmentVariables" and isinstance(entry.node, yaml.MappingNode):
-            _warn_of_variables(entry, report)
+        if key in _COMMAND_KEYS and isinstance(entry.value_node, yaml.ScalarNode):
+            _warn_of_shell_splitting(entry.value_node.value, entry.value_place, report)
+        if key == "environmentVariables" and isinstance(entry.value_node, yaml.MappingNode):
+            _warn_of_unexpanded_variables(entry, report)
 
 
 def _iter_scalars(entry: KeyEntry) -> Iterator[tuple[PlaceInFile, yaml.ScalarNode]]:
     """Yield each scalar in an entry's value with its position, including those in a list or mapping."""
-    if isinstance(entry.node, yaml.MappingNode):
-        pairs = [pair for pair in entry.node.value if isinstance(pair[0], yaml.ScalarNode)]
-        parts = [(value, f"{entry.value_place.path}.{format_safe_excerpt(key.value)}") for key, value in pairs]
-    elif isinstance(entry.node, yaml.SequenceNode):
-        parts = [(item, f"{entry.value_place.path}[{at}]") for at, item in enumerate(entry.node.value)]
+    if isinstance(entry.value_node, yaml.MappingNode):
+        pairs = [pair for pair in entry.value_node.value if isinstance(pair[0], yaml.ScalarNode)]
+        parts = [(value, f"{entry.value_place.key_path}.{format_safe_excerpt(key.value)}") for key, value in pairs]
+    elif isinstance(entry.value_node, yaml.SequenceNode):
+        parts = [(item, f"{entry.value_place.key_path}[{at}]") for at, item in enumerate(entry.value_node.value)]
     else:
-        parts = [(entry.node, entry.value_place.path)]
+        parts = [(entry.value_node, entry.value_place.key_path)]
     for node, path in parts:
         if isinstance(node, yaml.ScalarNode):
             yield locate_node(node, path), node
 
 
-def _read_text_after(node: yaml.ScalarNode) -> str:
+def _read_text_after_value(node: yaml.ScalarNode) -> str:
     """Return the characters that follow an unquoted value in the file."""
     end_position = node.end_mark
     return (
@@ -131,14 +131,14 @@ def _read_text_after(node: yaml.ScalarNode) -> str:
     )
 
 
-def _warn_of_typography(node: yaml.ScalarNode, place: PlaceInFile, report: ConfigReport) -> None:
+def _warn_of_pasted_characters(node: yaml.ScalarNode, place: PlaceInFile, report: ConfigReport) -> None:
     if node.tag != PLAIN_TAG:
         if found := _UNESCAPED_WINDOWS_PATH.search(node.value):
             report.warn(
                 place, f"a backslash in double quotes became {format_safe_excerpt(found[0])}; use single quotes"
             )
         return
-    if _IN_TYPOGRAPHIC_QUOTES.fullmatch(node.value):
+    if _TYPOGRAPHIC_QUOTED_PATTERN.fullmatch(node.value):
         report.warn(place, f'{node.value[0]} and {node.value[-1]} are part of the value; type " for quotes')
     elif found := re.search(f"^{SPECIAL_SPACE_PATTERN}|{SPECIAL_SPACE_PATTERN}$", node.value):
         report.warn(
@@ -151,9 +151,9 @@ def _warn_of_shell_splitting(text: str, place: PlaceInFile, report: ConfigReport
 
     They get lost, or fail to separate words, when the command is split.
     """
-    for word in _SHELL_WORD.findall(text):
+    for word in _SHELL_WORD_PATTERN.findall(text):
         pieces = _SHELL_TOKEN_PATTERN.findall(word)
-        if any(_LOST_BACKSLASH.fullmatch(piece) for piece in pieces):
+        if any(_NEEDLESS_BACKSLASH_PATTERN.fullmatch(piece) for piece in pieces):
             remedy = f"write '{format_safe_excerpt(word)}'" if "'" not in word else "put it in single quotes"
             report.warn(place, f"a backslash of {format_safe_excerpt(word)} is lost, as in a shell; {remedy}")
         elif odd := next((piece for piece in pieces if re.fullmatch(SPECIAL_SPACE_PATTERN, piece)), None):
@@ -162,22 +162,22 @@ def _warn_of_shell_splitting(text: str, place: PlaceInFile, report: ConfigReport
                 f"a {_describe_special_space(odd)} is part of {format_safe_excerpt(word)}, "
                 "and divides no words; type an ordinary space",
             )
-        elif odd := next((piece for at, piece in enumerate(pieces) if _is_typographic(piece, at)), None):
+        elif odd := next((piece for at, piece in enumerate(pieces) if _is_typographic_quote_or_dash(piece, at)), None):
             report.warn(
                 place, f"{odd} is part of {format_safe_excerpt(word)}; did you mean {_ASCII_BY_TYPOGRAPHIC[odd]}?"
             )
 
 
-def _is_typographic(piece: str, at: int) -> bool:
+def _is_typographic_quote_or_dash(piece: str, at: int) -> bool:
     # Within a word, an apostrophe or a dash may be intended.
     return piece in _ASCII_BY_TYPOGRAPHIC and (at == 0 or piece in _TYPOGRAPHIC_DOUBLE_QUOTES)
 
 
-def _warn_of_variables(entry: KeyEntry, report: ConfigReport) -> None:
-    names = {key.value for key, _ in entry.node.value if isinstance(key, yaml.ScalarNode)}
+def _warn_of_unexpanded_variables(entry: KeyEntry, report: ConfigReport) -> None:
+    names = {key.value for key, _ in entry.value_node.value if isinstance(key, yaml.ScalarNode)}
     for place, node in _iter_scalars(entry):
         for found in _VARIABLE_REFERENCE_PATTERN.finditer(node.value):
-            if (found[1] or found[2]) in names | _USUAL_VARIABLES:
+            if (found[1] or found[2]) in names | _COMMON_SHELL_VARIABLES:
                 report.warn(place, f"{found[0]} is not replaced; write its value")
         if found_like := find_misspelt_placeholder(node.value):
             report.warn(place, f"{found_like[0]} is not replaced (did you mean {found_like[1]}?)")

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 KeysT = TypeVar("KeysT", bound=SectionKeys)
 
 
-def _build_model(kind: type[SectionKeys]) -> type[BaseModel]:
+def _build_pydantic_model(kind: type[SectionKeys]) -> type[BaseModel]:
     """Build the pydantic model that validates one section of the configuration.
 
     The model has no defaults, because the declarations of the keys supply them.
@@ -31,7 +31,7 @@ def _build_model(kind: type[SectionKeys]) -> type[BaseModel]:
     return type(kind.__name__, (BaseModel,), namespace)
 
 
-_MODELS: Final = {kind: _build_model(kind) for kind in KEY_SECTIONS}
+_PYDANTIC_MODELS_BY_SECTION: Final = {kind: _build_pydantic_model(kind) for kind in KEY_SECTIONS}
 
 
 def validate_keys(kind: type[KeysT], values: Mapping[str, object]) -> KeysT:
@@ -42,5 +42,5 @@ def validate_keys(kind: type[KeysT], values: Mapping[str, object]) -> KeysT:
     Raises:
         pydantic.ValidationError: values break the rules of their types.
     """
-    model = _MODELS[kind].model_validate(values)
+    model = _PYDANTIC_MODELS_BY_SECTION[kind].model_validate(values)
     return kind(**{attribute: getattr(model, attribute) for attribute in model.model_fields_set})

@@ -28,7 +28,7 @@ from pydantic_core import PydanticCustomError
 
 from quaestor_actors.config.keys.placeholders import find_misspelt_placeholder
 from quaestor_actors.config.yaml.values import format_safe_excerpt, parse_boolean, parse_number
-from quaestor_actors.core.job.schedule import CRON_FIELD_COUNT, find_next_time
+from quaestor_actors.core.job.schedule import CRON_FIELD_COUNT, find_next_scheduled_time
 from quaestor_actors.core.keys import value_types
 from quaestor_actors.core.spec import UNLIMITED
 
@@ -54,7 +54,7 @@ _CRON_NICKNAMES: Final = {
 MAX_FRONTENDS = 64
 MAX_PORT = 65535
 # The kernel's least quota is 1 ms, and its period is 100 ms.
-_MIN_CPUS = 0.01
+_MIN_CPU_LIMIT = 0.01
 _MAX_RLIMIT = 2**63 - 1
 _MAX_UMASK = 0o777
 _MAX_DOMAIN_LENGTH = 100
@@ -63,19 +63,19 @@ _MAX_DOMAIN_LENGTH = 100
 A DNS name has 253 characters at most, including scope and service.
 """
 _DNS_LABEL_PATTERN = r"[a-z0-9_](?:[a-z0-9_-]{0,61}[a-z0-9_])?"
-_BROADCAST = ipaddress.IPv4Address("255.255.255.255")
+_BROADCAST_ADDRESS = ipaddress.IPv4Address("255.255.255.255")
 _ENDPOINT_PATTERN = r"(?:(?P<name>[^\[\]/:\s]+)|\[(?P<ip6>[0-9A-Fa-f:.]+)\]):(?P<port>\d{1,5})"
 _IDENTIFIER_PATTERN = r"[A-Za-z_]\w*"
 _DOTTED_NAME_PATTERN = rf"{_IDENTIFIER_PATTERN}(?:\.{_IDENTIFIER_PATTERN})*"
 _CLASS_NAME_PATTERN = rf"{_DOTTED_NAME_PATTERN}:{_DOTTED_NAME_PATTERN}"
 
 
-def _build_rule_error(sentence: str) -> PydanticCustomError:
+def _build_custom_message_error(sentence: str) -> PydanticCustomError:
     # The sentence is a field, because braces in a template would be fields.
     return PydanticCustomError("rule", "{sentence}", {"sentence": sentence})
 
 
-def _build_expected_error(what: str) -> PydanticCustomError:
+def _build_expected_value_error(what: str) -> PydanticCustomError:
     """Build a validation error that is reported as "expected `what`, found ..."."""
     return PydanticCustomError("expected", "{what}", {"what": what})
 
@@ -96,9 +96,9 @@ def find_name_error(text: str) -> str:
     return f"expected {rule}, found text '{format_safe_excerpt(text)}'"
 
 
-def _validate_name(text: str) -> str:
+def _validate_agent_or_cluster_name(text: str) -> str:
     if problem := find_name_error(text):
-        raise _build_rule_error(problem)
+        raise _build_custom_message_error(problem)
     return text
 
 
@@ -127,17 +127,19 @@ def _to_optional_mapping(value: object) -> object:
 
 def _validate_port(number: int) -> int:
     if not 1 <= number <= MAX_PORT:
-        raise _build_rule_error(f"expected a port from 1 to {MAX_PORT}, found {format_safe_excerpt(str(number))}")
+        raise _build_custom_message_error(
+            f"expected a port from 1 to {MAX_PORT}, found {format_safe_excerpt(str(number))}"
+        )
     return number
 
 
 def _validate_host_name(text: str) -> str:
     if not text or not text.isprintable() or re.search(r"[\s/\\]", text):
-        raise _build_rule_error(
+        raise _build_custom_message_error(
             f"expected a host name without spaces or slashes, found text '{format_safe_excerpt(text)}'"
         )
     if re.fullmatch(r"[^:]+:\d*", text):
-        raise _build_rule_error(
+        raise _build_custom_message_error(
             f"expected a host name without a port, found text '{format_safe_excerpt(text)}'; the port has its own key"
         )
     return text
@@ -148,47 +150,49 @@ def _validate_domain(text: str) -> str:
     if len(labels) > _MAX_DOMAIN_LENGTH or not re.fullmatch(
         rf"{_DNS_LABEL_PATTERN}(?:\.{_DNS_LABEL_PATTERN})*", labels, re.ASCII
     ):
-        raise _build_rule_error(
+        raise _build_custom_message_error(
             f"expected a domain such as quaestor or services.internal, found text '{format_safe_excerpt(text)}'"
         )
     return labels
 
 
-def _validate_host_label(text: str) -> str:
-    return _validate_label("a host", text)
+def _validate_cluster_host_name(text: str) -> str:
+    return _validate_identifier("a host", text)
 
 
 def _validate_actor_name(text: str) -> str:
-    return _validate_label("an actor", text)
+    return _validate_identifier("an actor", text)
 
 
 def _validate_receiver_name(text: str) -> str:
-    return _validate_label("a receiver", text)
+    return _validate_identifier("a receiver", text)
 
 
-def _validate_label(what: str, text: str) -> str:
+def _validate_identifier(what: str, text: str) -> str:
     if not re.fullmatch(r"[A-Za-z][A-Za-z0-9._-]{0,59}", text, re.ASCII):
         rule = "a letter and then letters, digits, `.`, `-` or `_`, 60 at most"
-        raise _build_rule_error(f"expected the name of {what}, {rule}, found text '{format_safe_excerpt(text)}'")
+        raise _build_custom_message_error(
+            f"expected the name of {what}, {rule}, found text '{format_safe_excerpt(text)}'"
+        )
     return text
 
 
 def _validate_capability(text: str) -> str:
     if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,59}", text, re.ASCII):
         rule = "letters, digits, `.`, `-` or `_`, 60 at most"
-        raise _build_rule_error(f"expected a capability, {rule}, found text '{format_safe_excerpt(text)}'")
+        raise _build_custom_message_error(f"expected a capability, {rule}, found text '{format_safe_excerpt(text)}'")
     return text
 
 
 def _validate_class_name(text: str) -> str:
     if not re.fullmatch(_CLASS_NAME_PATTERN, text, re.ASCII):
-        raise _build_expected_error("package.module:Class")
+        raise _build_expected_value_error("package.module:Class")
     return text
 
 
 def _validate_ranking_name(text: str) -> str:
     if not re.fullmatch(rf"{_IDENTIFIER_PATTERN}(?:[.-]\w+)*|{_CLASS_NAME_PATTERN}", text, re.ASCII):
-        raise _build_expected_error("least_loaded, original, the name of an entry point or package.module:Class")
+        raise _build_expected_value_error("least_loaded, original, the name of an entry point or package.module:Class")
     return text
 
 
@@ -196,9 +200,11 @@ def _validate_host_address(text: str) -> str:
     try:
         address = ipaddress.IPv4Address(text)
     except ValueError:
-        raise _build_expected_error("an IPv4 address such as 10.0.0.7") from None
-    if address.is_unspecified or address.is_multicast or address == _BROADCAST:
-        raise _build_rule_error(f"{text} is not the address of a host; write the address by which other hosts reach it")
+        raise _build_expected_value_error("an IPv4 address such as 10.0.0.7") from None
+    if address.is_unspecified or address.is_multicast or address == _BROADCAST_ADDRESS:
+        raise _build_custom_message_error(
+            f"{text} is not the address of a host; write the address by which other hosts reach it"
+        )
     return text
 
 
@@ -206,11 +212,11 @@ def _validate_network(text: str) -> str:
     try:
         loose = ipaddress.IPv4Network(text, strict=False)
     except ValueError:
-        raise _build_expected_error("a network such as 10.0.0.0/24") from None
+        raise _build_expected_value_error("a network such as 10.0.0.0/24") from None
     try:
         return str(ipaddress.IPv4Network(text))
     except ValueError:
-        raise _build_rule_error(
+        raise _build_custom_message_error(
             f"{format_safe_excerpt(text)} is an address within a network; did you mean {loose}?"
         ) from None
 
@@ -218,24 +224,26 @@ def _validate_network(text: str) -> str:
 def _parse_endpoint(value: object) -> tuple[str, int]:
     rule = "host:port such as 10.0.0.7:2379 or [::1]:2379, without a scheme"
     if not isinstance(value, str) or (parts := re.fullmatch(_ENDPOINT_PATTERN, value, re.ASCII)) is None:
-        raise _build_expected_error(rule)
+        raise _build_expected_value_error(rule)
     return _validate_host_name(parts["name"] or parts["ip6"]), _validate_port(int(parts["port"]))
 
 
 def _validate_user_name(text: str) -> str:
     if not text or not text.isprintable():
-        raise _build_rule_error(f"expected the name of a user, found text '{format_safe_excerpt(text)}'")
+        raise _build_custom_message_error(f"expected the name of a user, found text '{format_safe_excerpt(text)}'")
     return text
 
 
 def _validate_file_name(text: str) -> str:
     if not text.strip():
-        raise _build_rule_error("expected the path of a file, found empty text")
+        raise _build_custom_message_error("expected the path of a file, found empty text")
     if re.match(r"[A-Za-z]:[\\/]|\\\\", text):
-        raise _build_rule_error("a Windows path; write the path on this machine")
+        raise _build_custom_message_error("a Windows path; write the path on this machine")
     if re.match(r"~[\w.-]*/|~$", text):
         home = os.path.expanduser(text)  # noqa: PTH111 - Path's raises for an unknown user
-        raise _build_rule_error(f"~ only means the home directory in a shell; write {format_safe_excerpt(home)}")
+        raise _build_custom_message_error(
+            f"~ only means the home directory in a shell; write {format_safe_excerpt(home)}"
+        )
     return text
 
 
@@ -243,11 +251,13 @@ def _validate_arguments(text: str) -> str:
     try:
         shlex.split(text)
     except ValueError:
-        raise _build_rule_error(
+        raise _build_custom_message_error(
             "a quote is not closed, or a backslash ends the line; quote the arguments as in a shell"
         ) from None
     if found := find_misspelt_placeholder(text):
-        raise _build_rule_error(f"unknown placeholder {format_safe_excerpt(found[0])} (did you mean {found[1]}?)")
+        raise _build_custom_message_error(
+            f"unknown placeholder {format_safe_excerpt(found[0])} (did you mean {found[1]}?)"
+        )
     return text
 
 
@@ -257,25 +267,25 @@ def _validate_schedule(text: str) -> str:
     if word == MANUAL_SCHEDULE or word in _CRON_NICKNAMES:
         return _CRON_NICKNAMES.get(word, word)
     if word == "@reboot":
-        raise _build_rule_error(
+        raise _build_custom_message_error(
             "@reboot is no time; an agent without schedule and with restart: temporary runs at each start"
         )
     if len(fields) not in {CRON_FIELD_COUNT, CRON_FIELD_COUNT + 1}:
-        raise _build_expected_error('minute, hour, day, month and weekday as in "*/5 * * * *", @daily or manual')
+        raise _build_expected_value_error('minute, hour, day, month and weekday as in "*/5 * * * *", @daily or manual')
     try:
-        first = find_next_time(" ".join(fields), time.time(), UTC)
+        first = find_next_scheduled_time(" ".join(fields), time.time(), UTC)
     except CronSimError as error:
         field = str(error).removeprefix("Bad ").replace("-", " ")
-        raise _build_rule_error(
+        raise _build_custom_message_error(
             f"the {field} of '{format_safe_excerpt(text)}' is not valid; crontab(5) lists the values"
         ) from None
     except (ValueError, TypeError):
         # cronsim stumbles over endless numbers, and over steps of `#` and `L`.
-        raise _build_rule_error(
+        raise _build_custom_message_error(
             f"'{format_safe_excerpt(text)}' is no cron expression; crontab(5) lists the values"
         ) from None
     if first is None:
-        raise _build_rule_error(
+        raise _build_custom_message_error(
             f"'{format_safe_excerpt(text)}' names a day that never comes; correct the day or the month"
         )
     return " ".join(fields)
@@ -297,25 +307,25 @@ def _validate_time_zone(text: str) -> str:
     if text.lower() in known:
         return known[text.lower()]
     if not known:
-        raise _build_rule_error("this machine knows no time zones; install its package tzdata")
+        raise _build_custom_message_error("this machine knows no time zones; install its package tzdata")
     close = get_close_matches(text.lower()[:100], known, n=1)
     hint = f" (did you mean {known[close[0]]}?)" if close else ""
-    raise _build_rule_error(
+    raise _build_custom_message_error(
         f"expected a time zone such as UTC or Europe/Berlin, found text '{format_safe_excerpt(text)}'{hint}"
     )
 
 
 def _validate_shutdown_action(text: str) -> str:
     if text.lower() not in {"none", "kill"}:
-        raise _build_rule_error(f"expected None or Kill, found text '{format_safe_excerpt(text)}'")
+        raise _build_custom_message_error(f"expected None or Kill, found text '{format_safe_excerpt(text)}'")
     return text.lower()
 
 
 def _validate_service_name(text: str) -> str:
     if not text:
-        raise _build_rule_error("an empty name; leave out serviceNames to check the whole server")
+        raise _build_custom_message_error("an empty name; leave out serviceNames to check the whole server")
     if not text.isprintable() or re.search(r"[\s/]", text):
-        raise _build_rule_error(
+        raise _build_custom_message_error(
             f"expected a service name without spaces or slashes, found text '{format_safe_excerpt(text)}'"
         )
     return text
@@ -324,46 +334,46 @@ def _validate_service_name(text: str) -> str:
 def _validate_scoped_service_name(text: str) -> str:
     # Only a service with a slash in its own name has an empty scope before it.
     if not text.isprintable() or text.startswith("xds:") or not re.fullmatch(r"[^\s/]+|(?:[^/]+|/[^/]+)/\S+", text):
-        raise _build_expected_error("a service such as Greeter, or prod/Greeter in the scope prod")
+        raise _build_expected_value_error("a service such as Greeter, or prod/Greeter in the scope prod")
     return text
 
 
 def _validate_metadata_key(text: str) -> str:
     if not re.fullmatch(r"[\w.-]+", text, re.ASCII):
-        raise _build_expected_error("a metadata key of letters, digits, `.`, `-` or `_`")
+        raise _build_expected_value_error("a metadata key of letters, digits, `.`, `-` or `_`")
     key = text.lower()
     if key.endswith("-bin"):
-        raise _build_rule_error(
+        raise _build_custom_message_error(
             "a key that ends with -bin has binary values, which xDS clients do not hash; use another one"
         )
     if key.startswith("grpc-"):
-        raise _build_rule_error("gRPC reserves the keys that begin with grpc-; use another one")
+        raise _build_custom_message_error("gRPC reserves the keys that begin with grpc-; use another one")
     return key
 
 
 def _validate_variable_name(text: str) -> str:
     if not text or not text.isprintable() or re.search(r"[\s=]", text):
-        raise _build_rule_error(f"'{format_safe_excerpt(text)}' cannot name an environment variable")
+        raise _build_custom_message_error(f"'{format_safe_excerpt(text)}' cannot name an environment variable")
     return text
 
 
 def _validate_command(text: str) -> str:
     if not text.strip():
-        raise _build_rule_error("expected a command, found empty text")
+        raise _build_custom_message_error("expected a command, found empty text")
     return _validate_arguments(text)
 
 
 def _validate_url_path(text: str) -> str:
     if not re.fullmatch(r"/[!-~]*", text):
         rule = "a path that starts with / and has no spaces; other characters are written like %C3%A4"
-        raise _build_rule_error(f"expected {rule}, found text '{format_safe_excerpt(text)}'")
+        raise _build_custom_message_error(f"expected {rule}, found text '{format_safe_excerpt(text)}'")
     return text
 
 
-def _validate_web_address(text: str) -> str:
+def _validate_http_url(text: str) -> str:
     # The whole address may be a secret, so no message shows it.
     if not re.fullmatch(r"https?://[!-~]+|\{secret:[\w.-]+\}[!-~]*", text, re.ASCII | re.IGNORECASE):
-        raise _build_rule_error(
+        raise _build_custom_message_error(
             "expected an address that begins with https:// or http://, or {secret:NAME}, without spaces"
         )
     return text
@@ -371,19 +381,19 @@ def _validate_web_address(text: str) -> str:
 
 def _validate_header_name(text: str) -> str:
     if not re.fullmatch(r"[\w!#$%&'*+.^`|~-]+", text, re.ASCII):
-        raise _build_rule_error(f"'{format_safe_excerpt(text)}' cannot name an HTTP header")
+        raise _build_custom_message_error(f"'{format_safe_excerpt(text)}' cannot name an HTTP header")
     return text
 
 
 def _validate_header_value(text: str) -> str:
     if not re.fullmatch(r"[ -~]*", text):
-        raise _build_rule_error("expected printable ASCII characters, as HTTP allows no others in a header")
+        raise _build_custom_message_error("expected printable ASCII characters, as HTTP allows no others in a header")
     return text
 
 
 def _validate_mail_address(text: str) -> str:
     if not re.fullmatch(r"[^\s<>@,;:\"()\\]+@[^\s<>@,;:\"()\\]+", text) or not text.isprintable():
-        raise _build_rule_error(
+        raise _build_custom_message_error(
             f"expected an address such as ops@example.org, without a name, found text '{format_safe_excerpt(text)}'"
         )
     return text
@@ -391,7 +401,9 @@ def _validate_mail_address(text: str) -> str:
 
 def _validate_password_placeholder(text: str) -> str:
     if not re.fullmatch(r"\{secret:[\w.-]+\}", text, re.ASCII):
-        raise _build_rule_error("expected {secret:NAME}; write the password into secretsFile, after NAME and a space")
+        raise _build_custom_message_error(
+            "expected {secret:NAME}; write the password into secretsFile, after NAME and a space"
+        )
     return text
 
 
@@ -401,25 +413,27 @@ def _validate_signal_name(text: str) -> str:
     upper = text.upper()
     name = by_number.get(text) or next((known for known in (upper, f"SIG{upper}") if known in members), None)
     if name is None:
-        raise _build_rule_error(f"expected a signal such as SIGTERM, found text '{format_safe_excerpt(text)}'")
+        raise _build_custom_message_error(
+            f"expected a signal such as SIGTERM, found text '{format_safe_excerpt(text)}'"
+        )
     # Some signals have two names.
     name = members[name].name
     if name == "SIGSTOP":
-        raise _build_rule_error("expected a signal that ends a process; SIGSTOP only pauses it")
+        raise _build_custom_message_error("expected a signal that ends a process; SIGSTOP only pauses it")
     return name
 
 
 def _validate_cpu_count(value: float) -> float:
-    if 0 < value < _MIN_CPUS:
-        raise _build_expected_error(f"a number of CPUs not below {_MIN_CPUS}, or 0 for no limit")
+    if 0 < value < _MIN_CPU_LIMIT:
+        raise _build_expected_value_error(f"a number of CPUs not below {_MIN_CPU_LIMIT}, or 0 for no limit")
     return value
 
 
 def _parse_umask(value: object) -> int:
     if not isinstance(value, str):
-        raise _build_expected_error("an octal number with its leading zero")
+        raise _build_expected_value_error("an octal number with its leading zero")
     if not re.fullmatch(r"(?:0[oO])?[0-7]{1,5}", value, re.ASCII) or int(value, 8) > _MAX_UMASK:
-        raise _build_expected_error("an octal number from 000 to 777")
+        raise _build_expected_value_error("an octal number from 000 to 777")
     return int(value, 8)
 
 
@@ -428,7 +442,7 @@ def _validate_rlimit_name(text: str) -> str:
         return text.lower()
     close = get_close_matches(text.lower()[:100], RLIMIT_NAMES, n=1)
     hint = f"did you mean {close[0]}?" if close else f"known are {', '.join(RLIMIT_NAMES)}"
-    raise _build_rule_error(f"unknown limit ({hint})")
+    raise _build_custom_message_error(f"unknown limit ({hint})")
 
 
 def _parse_rlimit_value(value: object) -> int:
@@ -436,7 +450,7 @@ def _parse_rlimit_value(value: object) -> int:
         return UNLIMITED
     value = _to_whole_number(value)
     if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value <= _MAX_RLIMIT:
-        raise _build_expected_error("a whole number not below 0, or unlimited")
+        raise _build_expected_value_error("a whole number not below 0, or unlimited")
     return value
 
 
@@ -445,16 +459,16 @@ def _parse_frontend_count(value: object) -> int:
         return min(len(os.sched_getaffinity(0)), MAX_FRONTENDS)
     value = _to_whole_number(value)
     if not isinstance(value, int) or isinstance(value, bool) or not 1 <= value <= MAX_FRONTENDS:
-        raise _build_expected_error(f"a whole number from 1 to {MAX_FRONTENDS}, or auto")
+        raise _build_expected_value_error(f"a whole number from 1 to {MAX_FRONTENDS}, or auto")
     return value
 
 
-def _to_condition_mapping(value: object) -> object:
+def _to_depends_on_mapping(value: object) -> object:
     """Convert `dependsOn` from a list of agents to a mapping in which each has the condition `serving`."""
     if not isinstance(value, tuple):
         return value
     if not all(isinstance(item, str) for item in value):
-        raise _build_rule_error(
+        raise _build_custom_message_error(
             "a list holds only agent types; write conditions in a mapping, {KeyValueStore: started}"
         )
     return dict.fromkeys(value, "serving")
@@ -465,7 +479,7 @@ def _build_enum_parser(kind: type[StrEnum]) -> Callable[[object], StrEnum]:
 
     def parse_enum_value(value: object) -> StrEnum:
         if not isinstance(value, str) or value.lower() not in words:
-            raise _build_expected_error(format_alternatives(words))
+            raise _build_expected_value_error(format_alternatives(words))
         return kind(value.lower())
 
     return parse_enum_value
@@ -477,7 +491,7 @@ _VALIDATORS_BY_TYPE: Final[Mapping[object, tuple[object, ...]]] = {
     value_types.Capability: (AfterValidator(_validate_capability),),
     value_types.ClassName: (AfterValidator(_validate_class_name),),
     value_types.Command: (AfterValidator(_validate_command),),
-    value_types.Conditions: (BeforeValidator(_to_condition_mapping),),
+    value_types.DependencyConditions: (BeforeValidator(_to_depends_on_mapping),),
     value_types.CpuCount: (AfterValidator(_validate_cpu_count),),
     value_types.Domain: (AfterValidator(_validate_domain),),
     value_types.Endpoint: (PlainValidator(_parse_endpoint),),
@@ -486,11 +500,11 @@ _VALIDATORS_BY_TYPE: Final[Mapping[object, tuple[object, ...]]] = {
     value_types.HeaderName: (AfterValidator(_validate_header_name),),
     value_types.HeaderValue: (AfterValidator(_validate_header_value),),
     value_types.HostAddress: (AfterValidator(_validate_host_address),),
-    value_types.HostLabel: (AfterValidator(_validate_host_label),),
+    value_types.HostLabel: (AfterValidator(_validate_cluster_host_name),),
     value_types.HostName: (AfterValidator(_validate_host_name),),
     value_types.MailAddress: (AfterValidator(_validate_mail_address),),
     value_types.MetadataKey: (AfterValidator(_validate_metadata_key),),
-    value_types.Name: (AfterValidator(_validate_name),),
+    value_types.Name: (AfterValidator(_validate_agent_or_cluster_name),),
     value_types.Network: (AfterValidator(_validate_network),),
     value_types.Password: (AfterValidator(_validate_password_placeholder),),
     value_types.Port: (AfterValidator(_validate_port), BeforeValidator(_to_whole_number)),
@@ -503,13 +517,13 @@ _VALIDATORS_BY_TYPE: Final[Mapping[object, tuple[object, ...]]] = {
     value_types.ServiceName: (AfterValidator(_validate_service_name),),
     value_types.ShutdownActionName: (AfterValidator(_validate_shutdown_action),),
     value_types.SignalName: (AfterValidator(_validate_signal_name),),
-    value_types.SwitchedSubsection: (BeforeValidator(_to_optional_mapping),),
+    value_types.SubsectionOrBoolean: (BeforeValidator(_to_optional_mapping),),
     value_types.TimeZone: (AfterValidator(_validate_time_zone),),
     value_types.Umask: (PlainValidator(_parse_umask),),
     value_types.UrlPath: (AfterValidator(_validate_url_path),),
     value_types.UserName: (AfterValidator(_validate_user_name),),
     value_types.VariableName: (AfterValidator(_validate_variable_name),),
-    value_types.WebAddress: (AfterValidator(_validate_web_address),),
+    value_types.WebAddress: (AfterValidator(_validate_http_url),),
 }
 
 

@@ -68,7 +68,10 @@ def expand_variables(root: yaml.Node, look_up_variable: Callable[[str], str | No
         if isinstance(node, yaml.ScalarNode) and "{env:" in node.value.lower():
             is_command = key.lower() in _COMMAND_KEYS and not path.lower().endswith(f"variables.{key.lower()}")
             return _build_text_node(
-                node, _expand_text(node.value, look_up_variable, locate_node(node, path), report, is_command=is_command)
+                node,
+                _expand_variables_in_text(
+                    node.value, look_up_variable, locate_node(node, path), report, is_command=is_command
+                ),
             )
         return node
 
@@ -101,7 +104,7 @@ def _restore_unquoted_placeholder(node: yaml.Node) -> yaml.Node:
     return node
 
 
-def _expand_text(
+def _expand_variables_in_text(
     text: str,
     look_up_variable: Callable[[str], str | None],
     place: PlaceInFile,
@@ -119,7 +122,7 @@ def _expand_text(
     for found in _VARIABLE_PATTERN.finditer(text):
         filled, end = filled + text[end : found.start()], found.end()
         value = found["literal"] or _resolve_variable(found["name"], found["default"], look_up_variable, place, report)
-        filled += _quote_within_word(value, before=filled) if is_command and not found["literal"] else value
+        filled += _quote_for_command_line(value, before=filled) if is_command and not found["literal"] else value
     return filled + text[end:]
 
 
@@ -146,7 +149,7 @@ def _resolve_variable(
     return value or ""
 
 
-def _quote_within_word(value: str, *, before: str) -> str:
+def _quote_for_command_line(value: str, *, before: str) -> str:
     """Quote a variable's value so that it stays within one word of a command line.
 
     The value does not end a quote that is open at that point, either.

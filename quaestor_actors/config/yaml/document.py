@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 import yaml
 
-from quaestor_actors.config.yaml.loader import MAX_DEPTH, MAX_NODES, PLAIN_TAG, STANDARD_TAGS, LimitedYamlLoader
+from quaestor_actors.config.yaml.loader import MAX_NESTING_DEPTH, MAX_NODES, PLAIN_TAG, STANDARD_TAGS, LimitedYamlLoader
 from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
 from quaestor_actors.config.yaml.syntax_errors import convert_yaml_position, explain_syntax_error
 from quaestor_actors.config.yaml.text import REPLACEMENT_CHARACTER, DecodedFile, decode_yaml_file
@@ -46,7 +46,7 @@ def parse_document(raw: bytes, report: ConfigReport, *, may_be_empty: bool = Fal
     """
     text = decode_yaml_file(raw, report)
     root = None if text is None else _compose_nodes(text, report, may_be_empty=may_be_empty)
-    if text is None or root is None or not _validate_tree(root, report):
+    if text is None or root is None or not _validate_yaml_tree(root, report):
         return None
     return root if not text.invalid_bytes or _validate_utf8(root, text, report) else None
 
@@ -58,7 +58,7 @@ def read_config_bytes(file: Path, report: ConfigReport) -> bytes | None:
         UnresponsiveError: the file does not answer.
     """
     try:
-        raw = bounded.read_with_timeout(file.absolute(), _read_if_regular, file)
+        raw = bounded.read_with_timeout(file.absolute(), _read_if_regular_file, file)
     except UnresponsiveError:
         raise
     except (FileNotFoundError, NotADirectoryError):
@@ -78,7 +78,7 @@ def read_config_bytes(file: Path, report: ConfigReport) -> bytes | None:
     return raw
 
 
-def _read_if_regular(file: Path) -> bytes | None:
+def _read_if_regular_file(file: Path) -> bytes | None:
     # Opening a pipe or a device can block for ever.
     if not stat.S_ISREG(file.stat().st_mode):
         return None
@@ -110,18 +110,18 @@ def _compose_nodes(content: DecodedFile, report: ConfigReport, *, may_be_empty: 
     return root
 
 
-def _validate_tree(root: yaml.Node, report: ConfigReport) -> bool:
+def _validate_yaml_tree(root: yaml.Node, report: ConfigReport) -> bool:
     """Return whether a YAML tree is acceptable, and report its tags, forbidden characters or excess size."""
     before = len(report.errors)
     seen: set[int] = set()
     for visited, (node, depth) in enumerate(_walk_nodes(root), 1):
-        if visited > MAX_NODES or depth > MAX_DEPTH:
+        if visited > MAX_NODES or depth > MAX_NESTING_DEPTH:
             place = convert_yaml_position(node.start_mark)
             report.add_error(place, "aliases expand into too many values; write the values out")
             break
         if id(node) not in seen:
             seen.add(id(node))
-            _check_node(node, report)
+            _check_tag_and_characters(node, report)
     return len(report.errors) == before
 
 
@@ -137,7 +137,7 @@ def _walk_nodes(root: yaml.Node) -> Iterator[tuple[yaml.Node, int]]:
             stack.extend((item, depth + 1) for item in node.value)
 
 
-def _check_node(node: yaml.Node, report: ConfigReport) -> None:
+def _check_tag_and_characters(node: yaml.Node, report: ConfigReport) -> None:
     if node.tag not in {PLAIN_TAG, STANDARD_TAGS[type(node)]}:
         report.add_error(convert_yaml_position(node.start_mark), "tags (`!...`) are not used here; remove it")
     if isinstance(node, yaml.ScalarNode) and _FORBIDDEN_CHARACTER_PATTERN.search(node.value):

@@ -11,7 +11,7 @@ from quaestor_actors.config.yaml.values import is_null
 
 _PORT_RANGE_PATTERN: Final = re.compile(r"\s*([0-9]{1,5})\s*-\s*([0-9]{1,5})\s*", re.ASCII)
 
-_MAX_PORTS: Final = 65535
+_MAX_PORT_COUNT: Final = 65535
 
 
 def to_list_node(node: yaml.Node) -> yaml.Node:
@@ -31,7 +31,7 @@ def expand_port_ranges(node: yaml.Node) -> yaml.Node:
     for item in node.value:
         ports = _parse_port_range(item)
         # The limit keeps a file full of ranges from using all memory.
-        is_short = 0 < len(ports) <= _MAX_PORTS - len(items)
+        is_short = 0 < len(ports) <= _MAX_PORT_COUNT - len(items)
         items += (_build_item_node(item, str(port)) for port in ports) if is_short else [item]
     return yaml.SequenceNode(node.tag, items, node.start_mark, node.end_mark, node.flow_style)
 
@@ -39,7 +39,7 @@ def expand_port_ranges(node: yaml.Node) -> yaml.Node:
 def _parse_port_range(node: yaml.Node) -> range:
     """Parse a node such as `5161-5164` to a range of ports, which is empty for any other node."""
     found = _PORT_RANGE_PATTERN.fullmatch(node.value) if isinstance(node, yaml.ScalarNode) else None
-    if found is None or int(found[2]) > _MAX_PORTS:
+    if found is None or int(found[2]) > _MAX_PORT_COUNT:
         return range(0)
     return range(int(found[1]), int(found[2]) + 1)
 

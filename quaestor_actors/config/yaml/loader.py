@@ -17,7 +17,7 @@ PLAIN_TAG: Final = "plain"
 The scalar's text determines its type.
 """
 
-MAX_DEPTH: Final = 40
+MAX_NESTING_DEPTH: Final = 40
 MAX_NODES: Final = 400_000
 """The maximum number of nodes in a YAML document, counting each alias as a full copy."""
 
@@ -29,9 +29,9 @@ STANDARD_TAGS: Final[dict[type[yaml.Node], str]] = {
 
 # PyYAML ends its text with a NUL.
 _PLAIN_WORD_PATTERN: Final = r"(?:[^\0 \t\r\n:]+|:(?![\0 \t\r\n]))+"
-_WORD_IN_BRACKETS: Final = r"(?:[^\0 \t\r\n:,\[\]{}]+|:(?![\0 \t\r\n,\[\]{}]))+"
+_FLOW_STYLE_WORD_PATTERN: Final = r"(?:[^\0 \t\r\n:,\[\]{}]+|:(?![\0 \t\r\n,\[\]{}]))+"
 _PLAIN_LINE_PATTERN: Final = re.compile(rf"{_PLAIN_WORD_PATTERN}(?:[ \t]+(?!#){_PLAIN_WORD_PATTERN})*")
-_LINE_IN_BRACKETS: Final = re.compile(rf"{_WORD_IN_BRACKETS}(?:[ \t]+(?!#){_WORD_IN_BRACKETS})*")
+_FLOW_STYLE_LINE_PATTERN: Final = re.compile(rf"{_FLOW_STYLE_WORD_PATTERN}(?:[ \t]+(?!#){_FLOW_STYLE_WORD_PATTERN})*")
 _SURROGATE_PAIR_PATTERN: Final = re.compile("[\ud800-\udbff][\udc00-\udfff]")
 _TRAILING_BLANKS_PATTERN: Final = re.compile(r"[ \t]*(?=[#\r\n\0])")
 
@@ -52,8 +52,8 @@ class LimitedYamlLoader(yaml.SafeLoader):
             problem = f"more than {MAX_NODES} values, which is too much for a configuration"
             raise yaml.composer.ComposerError(problem=problem, problem_mark=self.get_mark())
         self._depth += 1
-        if self._depth > MAX_DEPTH:
-            problem = f"nested deeper than {MAX_DEPTH} levels"
+        if self._depth > MAX_NESTING_DEPTH:
+            problem = f"nested deeper than {MAX_NESTING_DEPTH} levels"
             raise yaml.composer.ComposerError(problem=problem, problem_mark=self.get_mark())
         node = super().compose_node(parent, index)
         self._depth -= 1
@@ -103,7 +103,7 @@ class LimitedYamlLoader(yaml.SafeLoader):
 
     def scan_plain(self) -> yaml.ScalarToken:
         """Scan text without quotes, which may continue on the next lines."""
-        pattern = _LINE_IN_BRACKETS if self.flow_level else _PLAIN_LINE_PATTERN
+        pattern = _FLOW_STYLE_LINE_PATTERN if self.flow_level else _PLAIN_LINE_PATTERN
         start = end = self.get_mark()
         indent = self.indent + 1
         parts: list[str] = []

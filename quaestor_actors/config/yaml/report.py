@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     import yaml
 
 
-MAX_ERRORS: Final = 100
+MAX_REPORTED_ERRORS: Final = 100
 """The maximum number of errors to report before loading is aborted.
 
 More errors usually have one cause, and finding and reading them takes too long.
@@ -29,7 +29,7 @@ class PlaceInFile:
 
     line: int = 0
     column: int = 0
-    path: str = ""
+    key_path: str = ""
     file: str = ""
     """The path of the file, or an empty string for the main file of the `ConfigReport`."""
 
@@ -37,9 +37,9 @@ class PlaceInFile:
         """Return this position as `line 7`, with its file name added if `other` is in another file."""
         return f"line {self.line}" if self.file == other.file else f"line {self.line} of {self.file}"
 
-    def with_path(self, path: str) -> PlaceInFile:
+    def with_key_path(self, path: str) -> PlaceInFile:
         """Return a copy of this position with another key path."""
-        return replace(self, path=path)
+        return replace(self, key_path=path)
 
 
 SPECIAL_SPACE_PATTERN: Final = "[\u00a0\u00ad\u1680\u2000-\u200b\u200e\u200f\u202f\u205f\u2060\u3000\ufeff]"
@@ -65,7 +65,7 @@ def _escape_character(char: str) -> str:
 def locate_node(node: yaml.Node, path: str) -> PlaceInFile:
     """Return the position in the file at which a YAML node starts."""
     position = node.start_mark
-    return PlaceInFile(line=position.line + 1, column=position.column + 1, path=path, file=position.name)
+    return PlaceInFile(line=position.line + 1, column=position.column + 1, key_path=path, file=position.name)
 
 
 @dataclass(slots=True, kw_only=True)
@@ -80,7 +80,7 @@ class ConfigReport:
     """Whether a missing prerequisite is only a warning, so that the rest of the cluster may run."""
     errors: list[ConfigFault] = field(default_factory=list)
     warnings: list[tuple[str, int, int, str]] = field(default_factory=list)
-    misspelt_paths: set[str] = field(default_factory=set)
+    misspelt_key_paths: set[str] = field(default_factory=set)
     """The dotted paths of the keys that the user probably meant, but misspelt.
 
     The misspelling is reported as an unknown key, so these keys are not reported as missing.
@@ -105,23 +105,25 @@ class ConfigReport:
             file=place.file or self.file,
             line=place.line,
             column=place.column,
-            path=place.path,
+            path=place.key_path,
             message=escape_unprintable(message),
             may_pass=may_be_temporary and self.is_tolerant,
             is_lack=is_missing_prerequisite,
         )
         # Every agent reports an error in its defaults.
-        if place.path.lower().startswith("agentdefaults") and error in self.errors:
+        if place.key_path.lower().startswith("agentdefaults") and error in self.errors:
             return
         # One dead mount may be a missing prerequisite of every agent, and the configuration is still usable.
-        if len(self.errors) >= MAX_ERRORS and not is_missing_prerequisite:
-            more = ConfigFault(file=self.file, line=0, column=0, path="", message=f"more than {MAX_ERRORS} errors")
+        if len(self.errors) >= MAX_REPORTED_ERRORS and not is_missing_prerequisite:
+            more = ConfigFault(
+                file=self.file, line=0, column=0, path="", message=f"more than {MAX_REPORTED_ERRORS} errors"
+            )
             raise ConfigError((more, *self.list_sorted_errors()))
         self.errors.append(error)
 
     def with_file(self, file: str) -> ConfigReport:
         """Return a report for another file that shares this report's lists of errors and warnings."""
-        return replace(self, file=file, misspelt_paths=set())
+        return replace(self, file=file, misspelt_key_paths=set())
 
     def add_missing_prerequisite(self, place: PlaceInFile, message: str) -> None:
         """Report a prerequisite, such as a file, that is missing on this machine and may appear soon.
@@ -147,7 +149,7 @@ class ConfigReport:
     def format_place(self, place: PlaceInFile) -> str:
         """Format a place as the prefix of a message: `file:line:column: path`."""
         file = place.file or self.file
-        return f"{file}:{place.line}:{place.column}: {place.path}".removesuffix(": ") if place.line else file
+        return f"{file}:{place.line}:{place.column}: {place.key_path}".removesuffix(": ") if place.line else file
 
     def list_warning_lines(self) -> tuple[str, ...]:
         """Return the warnings in file order, without duplicates."""

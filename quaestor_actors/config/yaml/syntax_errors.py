@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     import yaml
 
 # PyYAML's wording, and our explanation for users.
-_REMEDIES: Final = (
+_REMEDIES_BY_PYYAML_MESSAGE: Final = (
     (r"cannot start any token", "this character cannot begin a value; put the text in quotes"),
     (r"mapping values are not allowed", "unexpected `:`; correct the indentation, or put the text in quotes"),
     (r"could not find expected ':'", "a key without `:`; add it"),
@@ -27,7 +27,7 @@ _REMEDIES: Final = (
 )
 
 # The beginnings of lines that do not belong in the file, and the remedy.
-_FOREIGN_LINE_REMEDIES: Final = (
+_STRAY_LINE_REMEDIES: Final = (
     (
         r"(?:<{7}|={7}|>{7})(?: |$)",
         "a mark of an unfinished merge; choose one side, and remove the marks",
@@ -78,7 +78,7 @@ def explain_syntax_error(error: yaml.MarkedYAMLError, text: str, position: YamlP
 
 
 def _find_error_in_line(line: str) -> tuple[int, str] | None:
-    for beginning, remedy in _FOREIGN_LINE_REMEDIES:
+    for beginning, remedy in _STRAY_LINE_REMEDIES:
         if re.match(beginning, line):
             return 1, remedy
     if found := _MISPLACED_SPECIAL_SPACE.match(line):
@@ -94,7 +94,7 @@ def _suggest_remedy(error: yaml.MarkedYAMLError, line: str, column: int) -> str:
         return "a tab here; use a space" if line[:column].strip() else "a tab in the indentation; use spaces"
     if "expected <block end>" in problem and line[:column].strip(" -"):
         return "there is text after a closing quote or bracket; put the whole value in single quotes"
-    for wording, remedy in _REMEDIES:
+    for wording, remedy in _REMEDIES_BY_PYYAML_MESSAGE:
         if re.search(wording, problem):
             return remedy
     return problem

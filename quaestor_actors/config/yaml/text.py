@@ -21,7 +21,7 @@ LINE_BREAK: Final = re.compile("\r\n|\r|\n")
 REPLACEMENT_CHARACTER: Final = "\ufffd"
 """The character that replaces each byte that is not valid text."""
 
-_OTHER_LINE_BREAKS: Final = re.compile("[\x85\u2028\u2029]")
+_YAML_1_1_LINE_BREAKS: Final = re.compile("[\x85\u2028\u2029]")
 """Characters that end lines in YAML 1.1, and so for PyYAML, but neither in YAML 1.2 nor in editors."""
 
 ESCAPED_BYTE_PATTERN: Final = re.compile("[\udc80-\udcff]")
@@ -60,7 +60,7 @@ def locate_end_of_text(before: str) -> PlaceInFile:
     return PlaceInFile(line=len(lines), column=len(lines[-1]) + 1)
 
 
-def decode_bytes(raw: bytes) -> str:
+def decode_with_detected_encoding(raw: bytes) -> str:
     """Decode a file's bytes as UTF-8, UTF-16 or UTF-32, whichever its first bytes indicate.
 
     Bytes that are not UTF-8 become characters of `ESCAPED_BYTE_PATTERN`.
@@ -81,7 +81,7 @@ def decode_bytes(raw: bytes) -> str:
 def decode_yaml_file(raw: bytes, report: ConfigReport) -> DecodedFile | None:
     """Return the text of a YAML file, or None after reporting that it is not text."""
     try:
-        text = decode_bytes(raw)
+        text = decode_with_detected_encoding(raw)
     except UnicodeError as error:
         report.add_error(PlaceInFile(), f"{error}; save the file as UTF-8")
         return None
@@ -96,7 +96,7 @@ def _validate_yaml_characters(text: str, report: ConfigReport) -> bool:
         if strange[0] == "\0":
             message = "a NUL; the file is damaged, or partly UTF-16, as PowerShell's `>>` makes it; save it as UTF-8"
         report.add_error(locate_end_of_text(text[: strange.start()]), message)
-    elif line_break := _OTHER_LINE_BREAKS.search(text):
+    elif line_break := _YAML_1_1_LINE_BREAKS.search(text):
         code = f"{ord(line_break[0]):04X}"
         message = f'character U+{code} ends the line in some programs; write "\\u{code}" in quotes instead'
         report.add_error(locate_end_of_text(text[: line_break.start()]), message)

@@ -12,12 +12,12 @@ import yaml
 
 from quaestor_actors.config.yaml.loader import PLAIN_TAG
 from quaestor_actors.config.yaml.report import escape_unprintable
-from quaestor_actors.core.secrets.configuration_masking import MASK, mask_secrets
+from quaestor_actors.core.secrets.configuration_masking import SECRET_MASK, mask_secrets
 
 Scalar = str | int | float | bool | None
 Value = Scalar | tuple["Value", ...] | dict[str, "Value"]
 
-_WEBHOOK_PATH: Final = re.compile(r"(?P<server>https?://[^\s/]+/)\S{8,}")
+_WEBHOOK_URL_PATTERN: Final = re.compile(r"(?P<server>https?://[^\s/]+/)\S{8,}")
 """The pattern of a URL with a long path, which is masked because webhooks use it as a password."""
 _SECRET_SEARCH_LENGTH: Final = 1000
 """The number of leading characters of a text that are searched for secrets to mask.
@@ -111,7 +111,9 @@ def format_safe_excerpt(text: str) -> str:
 
     Errors of a configuration also reach the launcher's log, the API and alerts.
     """
-    line = escape_unprintable(_WEBHOOK_PATH.sub(rf"\g<server>{MASK}", mask_secrets(text[:_SECRET_SEARCH_LENGTH])))
+    line = escape_unprintable(
+        _WEBHOOK_URL_PATTERN.sub(rf"\g<server>{SECRET_MASK}", mask_secrets(text[:_SECRET_SEARCH_LENGTH]))
+    )
     return line if len(line) <= _MAX_EXCERPT_LENGTH else line[: _MAX_EXCERPT_LENGTH - 3] + "..."
 
 

@@ -17,7 +17,7 @@ from hashlib import sha256
 from itertools import takewhile
 
 from quaestor_actors.core.hosts.near_names import find_nearest_name
-from quaestor_actors.core.hosts.selector import ALL_HOSTS, ALL_SELECTORS, qualify_with_host, split_selector
+from quaestor_actors.core.hosts.selector import ALL_HOSTS_SELECTOR, ALL_SELECTORS, qualify_with_host, split_selector
 from quaestor_actors.core.member_name import MemberName
 
 MIN_TOKEN_LENGTH = 20
@@ -33,7 +33,7 @@ Other words are meant as a comment, pattern or exception, and would grant too mu
 """
 
 
-class Permission(StrEnum):
+class ApiPermission(StrEnum):
     """The permission level of an API token, which is to read only or also to operate the cluster."""
 
     READ = "read"
@@ -47,13 +47,13 @@ class ApiToken:
 
     name: str
     """The name of the token, which appears in events and in the history."""
-    digest: bytes
-    permission: Permission
+    token_digest: bytes
+    permission: ApiPermission
     agents: tuple[str, ...] = ()
     """The agents that the token may see and command, or an empty tuple for the whole cluster."""
 
 
-def derive_cookie_token(cookie: bytes) -> str:
+def derive_api_token_from_cookie(cookie: bytes) -> str:
     """Derive the cluster's own API token, which has all rights, from its cookie.
 
     Users with access to the cookie have this token without any file.
@@ -61,39 +61,39 @@ def derive_cookie_token(cookie: bytes) -> str:
     return hmac.new(cookie, b"quaestor api", sha256).hexdigest()
 
 
-def build_api_token(name: str, text: str, permission: Permission, agents: Iterable[str] = ()) -> ApiToken:
+def build_api_token(name: str, text: str, permission: ApiPermission, agents: Iterable[str] = ()) -> ApiToken:
     """Build an `ApiToken` from a token's text, of which only the hash is kept."""
-    return ApiToken(name=name, digest=sha256(text.encode()).digest(), permission=permission, agents=tuple(agents))
+    return ApiToken(name=name, token_digest=sha256(text.encode()).digest(), permission=permission, agents=tuple(agents))
 
 
-def parse_tokens(content: bytes) -> tuple[ApiToken, ...]:
+def parse_tokens_file(content: bytes) -> tuple[ApiToken, ...]:
     """Parse the content of the API's tokens file.
 
     Raises:
         ValueError: a line is wrong; the message has its number, and never the token.
     """
-    return tuple(_parse_lines(content).values())
+    return tuple(_parse_tokens_by_line(content).values())
 
 
-def find_unknown_agents(content: bytes, configured_agents: Sequence[str]) -> list[str]:
+def describe_unknown_token_agents(content: bytes, configured_agents: Sequence[str]) -> list[str]:
     """Return a warning for each agent name in the tokens file that the cluster does not have.
 
     Such a name grants nothing until the agent is configured.
 
     Raises:
-        ValueError: as for `parse_tokens`.
+        ValueError: as for `parse_tokens_file`.
     """
     known = {each.lower() for each in configured_agents}
     return [
         f"line {number}: {_quote_unless_token(word)} is no agent of this cluster; "
-        f"{_suggest_correction(word, configured_agents)}"
-        for number, token in _parse_lines(content).items()
+        f"{_suggest_agent_name_correction(word, configured_agents)}"
+        for number, token in _parse_tokens_by_line(content).items()
         for word in token.agents
         if word.lower() not in known
     ]
 
 
-def _suggest_correction(word: str, configured_agents: Sequence[str]) -> str:
+def _suggest_agent_name_correction(word: str, configured_agents: Sequence[str]) -> str:
     if word.lower() in ALL_SELECTORS:
         return "for the whole cluster, name no agent"
     near = find_nearest_name(word, configured_agents)
@@ -105,7 +105,7 @@ def _quote_unless_token(word: str) -> str:
     return repr(word) if len(word) < MIN_TOKEN_LENGTH else f"a word of {len(word)} characters"
 
 
-def _parse_lines(content: bytes) -> dict[int, ApiToken]:
+def _parse_tokens_by_line(content: bytes) -> dict[int, ApiToken]:
     """Parse the tokens file, and return its tokens by line number."""
     try:
         text = content.decode("utf-8-sig" if content.startswith(b"\xef\xbb\xbf") else json.detect_encoding(content))
@@ -126,7 +126,7 @@ def _parse_lines(content: bytes) -> dict[int, ApiToken]:
 
 def _parse_token_line(fields: Sequence[str], number: int) -> ApiToken:
     match fields:
-        case [name, permission, text, *rest] if permission.lower() in {*Permission}:
+        case [name, permission, text, *rest] if permission.lower() in {*ApiPermission}:
             if len(text) < MIN_TOKEN_LENGTH:
                 raise ValueError(
                     f"line {number}: the token is shorter than {MIN_TOKEN_LENGTH} characters; make one with: "
@@ -139,7 +139,7 @@ def _parse_token_line(fields: Sequence[str], number: int) -> ApiToken:
                     "list only the agents that "
                     "the token is for, with spaces between them, and begin a comment with a space and #"
                 )
-            return build_api_token(name, text, Permission(permission.lower()), agents)
+            return build_api_token(name, text, ApiPermission(permission.lower()), agents)
         case _:
             raise ValueError(f"line {number}: expected {TOKEN_LINE_FORMAT}")
 
@@ -152,12 +152,12 @@ def find_matching_token(tokens: Iterable[ApiToken], supplied_token: str) -> ApiT
     digest = sha256(supplied_token.encode(errors="surrogateescape")).digest()
     found = None
     for token in tokens:
-        if hmac.compare_digest(token.digest, digest):
+        if hmac.compare_digest(token.token_digest, digest):
             found = token
     return found
 
 
-def may_select(token: ApiToken, selector: str, hosts: Sequence[str], *, may_be_all: bool) -> bool:
+def is_selector_allowed(token: ApiToken, selector: str, hosts: Sequence[str], *, may_be_all: bool) -> bool:
     """Return whether a selector names only agents, or members of agents, that a limited token allows.
 
     Args:
@@ -173,7 +173,7 @@ def may_select(token: ApiToken, selector: str, hosts: Sequence[str], *, may_be_a
     return agent in map(str.lower, token.agents) and "/" not in agent and (suffix == "*" or suffix.isdecimal())
 
 
-def narrow_selectors(
+def limit_selectors_to_token(
     token: ApiToken, selectors: Sequence[str], hosts: Sequence[str], list_agents: Callable[[str | None], Iterable[str]]
 ) -> tuple[str, ...]:
     """Replace `all`, or an empty list of selectors, by the agents that a limited token allows.
@@ -196,7 +196,7 @@ def narrow_selectors(
             found.append(selector)
             continue
         # An agent may have the name `all`, or an `@` in its name. It must not be read as a selector of others.
-        where = host or (ALL_HOSTS if any(hosts) else "")
+        where = host or (ALL_HOSTS_SELECTOR if any(hosts) else "")
         agents = (each for each in list_agents(host) if each.lower() in own)
         found += [qualify_with_host(f"{each}/*" if each.lower() in ALL_SELECTORS else each, where) for each in agents]
     return tuple(dict.fromkeys(found))

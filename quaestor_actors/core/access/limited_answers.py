@@ -15,7 +15,7 @@ from typing import ClassVar, Final
 from quaestor_actors.core.event import EventKind
 from quaestor_actors.core.member_name import MemberName
 
-Document = Mapping[str, object]
+JsonDocument = Mapping[str, object]
 """A JSON object that is an API response of any schema, or a part of one."""
 FilterRule = Callable[[object], object]
 """A function that returns the part of a value that the token may see."""
@@ -32,7 +32,7 @@ _UNFILTERED_FIELDS: Final = frozenset(
 They hold its names, fixed words, and the output of its members.
 """
 _TIMESTAMP_PATTERN: Final = re.compile(r"\d{4}-\d\d-\d\dT[\d:.+Z-]+")
-_PORT_HOLDER_PATTERN: Final = "(?<= is taken by )"
+_BEFORE_PORT_OWNER_PATTERN: Final = "(?<= is taken by )"
 """The pattern of the position in a "port is taken by" message where the port's owner is named.
 
 That process may be a member of another agent.
@@ -43,11 +43,20 @@ _ACTOR_NAME_PATTERN: Final = re.compile(r"(?:agents?|actor)/(.+)")
 It matches an agent's supervisor, an agent's own carrier, and a user's actor.
 """
 
-_HEADER_FIELDS: Final = ("schemaVersion", "cluster", "host")
-_HOST_FIELDS: Final = ("name", "address", "state", "since", "answered", "configuration", "version", "balancer_address")
+_RESPONSE_HEADER_FIELDS: Final = ("schemaVersion", "cluster", "host")
+_VISIBLE_HOST_FIELDS: Final = (
+    "name",
+    "address",
+    "state",
+    "since",
+    "answered",
+    "configuration",
+    "version",
+    "balancer_address",
+)
 
 
-class AnswerFilter:
+class TokenResponseFilter:
     """Removes from one API response or stream everything that a token limited to some agents may not see."""
 
     def __init__(self, agents: Iterable[str], names: Callable[[], frozenset[str]]) -> None:
@@ -55,12 +64,12 @@ class AnswerFilter:
 
         The function is needed only to filter texts.
         """
-        self._own_agents = frozenset(each.lower() for each in agents)
+        self._allowed_agents = frozenset(each.lower() for each in agents)
         self._list_agent_names = names
-        self._names_pattern: re.Pattern[str] | None = None
-        self._sent_locations: set[str] = set()
+        self._agent_names_pattern: re.Pattern[str] | None = None
+        self._sent_location_keys: set[str] = set()
 
-    def apply(self, schema: str, documents: Iterable[Document]) -> list[Document]:
+    def apply(self, schema: str, documents: Iterable[JsonDocument]) -> list[JsonDocument]:
         """Return the given response documents without the parts that the token may not see.
 
         Args:
@@ -68,82 +77,87 @@ class AnswerFilter:
             documents: those that are ready at one moment.
         """
         # Agents may have been added since the last call.
-        self._names_pattern = None
-        rule = self.RULES.get(schema)
+        self._agent_names_pattern = None
+        rule = self.FILTERS_BY_SCHEMA.get(schema)
         filtered = () if rule is None else (rule(self, each) for each in documents)
         return [each for each in filtered if each is not None]
 
     # Documents
 
-    def _filter_status(self, document: Document) -> Document:
-        return self._filter_answer(
+    def _filter_status(self, document: JsonDocument) -> JsonDocument:
+        return self._filter_response(
             document,
             *("coordinator", "balancer_address", "machine"),
-            hosts=_build_list_rule(self._filter_host),
-            differences=self._filter_entry,
+            hosts=_build_list_filter(self._filter_host),
+            differences=self._redact_other_agents,
             registry=self._filter_registry,
             coordination=self._filter_coordination,
-            change=self._filter_change,
-            members=self._build_entries_rule("member", self._is_own_member),
-            agents=self._build_entries_rule("agent", self._is_own_agent),
-            canary=self._build_entries_rule("agent", self._is_own_agent),
-            actors=self._build_entries_rule("name", self._is_own_actor),
+            change=self._filter_configuration_change,
+            members=self._build_entry_list_filter("member", self._is_allowed_member),
+            agents=self._build_entry_list_filter("agent", self._is_allowed_agent),
+            canary=self._build_entry_list_filter("agent", self._is_allowed_agent),
+            actors=self._build_entry_list_filter("name", self._is_allowed_actor),
         )
 
-    def _filter_explanation(self, document: Document) -> Document | None:
+    def _filter_explanation(self, document: JsonDocument) -> JsonDocument | None:
         agent, actor = document["agent"], document["supervisor"]
         if agent:
-            is_own = self._is_own_agent(_get_text(agent, "agent"))
+            is_own = self._is_allowed_agent(_get_text_field(agent, "agent"))
         else:
-            is_own = bool(actor) and self._is_own_actor(_get_text(actor, "name"))
+            is_own = bool(actor) and self._is_allowed_actor(_get_text_field(actor, "name"))
         if not is_own:
             return None
-        return self._filter_answer(
+        return self._filter_response(
             document,
             *("cluster_host", "subject", "process_started", "output", "output_path"),
-            **dict.fromkeys(("member", "members", "agent", "supervisor", "next", "advice"), self._filter_entry),
-            events=self._select_own_events,
-            change=self._filter_change,
+            **dict.fromkeys(("member", "members", "agent", "supervisor", "next", "advice"), self._redact_other_agents),
+            events=self._select_allowed_events,
+            change=self._filter_configuration_change,
             others=lambda others: [
                 filtered for each in _as_objects(others) if (filtered := self._filter_explanation(each)) is not None
             ],
         )
 
-    def _filter_events(self, document: Document) -> Document:
-        return self._filter_answer(document, events=self._select_own_events)
+    def _filter_events(self, document: JsonDocument) -> JsonDocument:
+        return self._filter_response(document, events=self._select_allowed_events)
 
-    def _filter_log_line(self, document: Document) -> Document | None:
+    def _filter_log_line(self, document: JsonDocument) -> JsonDocument | None:
         is_remark = not document["member"] and not document["text"]
-        is_visible = is_remark or self._is_own_member(_get_text(document, "member"))
-        return self._filter_answer(document, "time", "member", "text") if is_visible else None
+        is_visible = is_remark or self._is_allowed_member(_get_text_field(document, "member"))
+        return self._filter_response(document, "time", "member", "text") if is_visible else None
 
-    def _filter_overview(self, document: Document) -> Document:
-        return self._filter_answer(
+    def _filter_overview(self, document: JsonDocument) -> JsonDocument:
+        return self._filter_response(
             document,
             *("now", "token"),
-            hosts=_build_list_rule(lambda host: _pick_fields(host, "name", "state")),
+            hosts=_build_list_filter(lambda host: _pick_fields(host, "name", "state")),
             problems=self._filter_problems,
             members=self._filter_member_table,
             usage=self._filter_member_table,
             locations=self._filter_locations,
         )
 
-    def _filter_usage(self, document: Document) -> Document:
-        return self._filter_answer(document, "samples")
+    def _filter_usage(self, document: JsonDocument) -> JsonDocument:
+        return self._filter_response(document, "samples")
 
-    def _filter_outcome(self, document: Document) -> Document:
-        return self._filter_answer(
-            document, "progress", members=self._build_entries_rule("member", self._is_own_member)
+    def _filter_change_outcome(self, document: JsonDocument) -> JsonDocument:
+        return self._filter_response(
+            document, "progress", members=self._build_entry_list_filter("member", self._is_allowed_member)
         )
 
-    def _filter_answer(self, document: Document, *kept_fields: str, **rules: FilterRule) -> Document:
+    def _filter_response(self, document: JsonDocument, *kept_fields: str, **rules: FilterRule) -> JsonDocument:
         return _pick_fields(
-            document, *_HEADER_FIELDS, *kept_fields, error=self._cut_at_other_agent, remarks=self._filter_entry, **rules
+            document,
+            *_RESPONSE_HEADER_FIELDS,
+            *kept_fields,
+            error=self._truncate_at_other_agent_name,
+            remarks=self._redact_other_agents,
+            **rules,
         )
 
-    RULES: ClassVar[Mapping[str, Callable[[AnswerFilter, Document], Document | None]]] = {
-        "change": _filter_outcome,
-        "error": _filter_answer,
+    FILTERS_BY_SCHEMA: ClassVar[Mapping[str, Callable[[TokenResponseFilter, JsonDocument], JsonDocument | None]]] = {
+        "change": _filter_change_outcome,
+        "error": _filter_response,
         "events": _filter_events,
         "explain": _filter_explanation,
         "logs": _filter_log_line,
@@ -156,129 +170,135 @@ class AnswerFilter:
 
     # Parts about the cluster
 
-    def _filter_host(self, host: object) -> Document:
+    def _filter_host(self, host: object) -> JsonDocument:
         return _pick_fields(
             host,
-            *_HOST_FIELDS,
-            reason=self._cut_at_other_agent,
+            *_VISIBLE_HOST_FIELDS,
+            reason=self._truncate_at_other_agent_name,
             registry=self._filter_registry,
-            change=self._filter_change,
-            scaled=lambda agents: list(filter(self._is_own_agent, _as_texts(agents))),
+            change=self._filter_configuration_change,
+            scaled=lambda agents: list(filter(self._is_allowed_agent, _as_texts(agents))),
         )
 
-    def _filter_registry(self, registry: object) -> Document:
-        return _pick_fields(registry, "store", "state", "since", reason=self._cut_at_other_agent)
+    def _filter_registry(self, registry: object) -> JsonDocument:
+        return _pick_fields(registry, "store", "state", "since", reason=self._truncate_at_other_agent_name)
 
-    def _filter_coordination(self, view: object) -> Document:
-        places = self._build_entries_rule("member", self._is_own_member)
+    def _filter_coordination(self, view: object) -> JsonDocument:
+        places = self._build_entry_list_filter("member", self._is_allowed_member)
         return _pick_fields(
-            view, "host", "coordinator", "hosts", "since", trouble=self._cut_at_other_agent, places=places
+            view, "host", "coordinator", "hosts", "since", trouble=self._truncate_at_other_agent_name, places=places
         )
 
-    def _filter_change(self, change: object) -> Document:
+    def _filter_configuration_change(self, change: object) -> JsonDocument:
         # The reason begins with the member that has failed. Any other may quote the files.
-        is_own = self._is_own_agent(_get_text(change, "reason").partition("/")[0])
+        is_own = self._is_allowed_agent(_get_text_field(change, "reason").partition("/")[0])
         texts = dict.fromkeys(
-            ("reason", "differs"), self._cut_at_other_agent if is_own else lambda text: text and HIDDEN_PLACEHOLDER
+            ("reason", "differs"),
+            self._truncate_at_other_agent_name if is_own else lambda text: text and HIDDEN_PLACEHOLDER,
         )
         return _pick_fields(change, "result", "at", "by", "how", "canary", **texts)
 
-    def _filter_problems(self, problems: object) -> list[Document]:
+    def _filter_problems(self, problems: object) -> list[JsonDocument]:
         return [
-            {**self._filter_fields(each), "members": members}
+            {**self._redact_entry_fields(each), "members": members}
             for each in _as_objects(problems)
-            if (members := list(filter(self._is_own_member, _as_texts(each["members"])))) or each["is_host"]
+            if (members := list(filter(self._is_allowed_member, _as_texts(each["members"])))) or each["is_host"]
         ]
 
     # Entries of agents
 
-    def _build_entries_rule(self, field: str, is_own: Callable[[str], bool]) -> FilterRule:
+    def _build_entry_list_filter(self, field: str, is_own: Callable[[str], bool]) -> FilterRule:
         return lambda entries: [
-            self._filter_fields(each) for each in _as_objects(entries) if is_own(_get_text(each, field))
+            self._redact_entry_fields(each) for each in _as_objects(entries) if is_own(_get_text_field(each, field))
         ]
 
-    def _select_own_events(self, events: object) -> list[Document]:
-        return [self._filter_fields(each) for each in _as_objects(events) if self._is_own_event(each)]
+    def _select_allowed_events(self, events: object) -> list[JsonDocument]:
+        return [self._redact_entry_fields(each) for each in _as_objects(events) if self._is_allowed_event(each)]
 
-    def _filter_member_table(self, table: object) -> Document:
+    def _filter_member_table(self, table: object) -> JsonDocument:
         return {
-            member: self._filter_entry(each)
+            member: self._redact_other_agents(each)
             for member, each in _as_object(table).items()
-            if self._is_own_member(member)
+            if self._is_allowed_member(member)
         }
 
-    def _filter_locations(self, locations: object) -> Document:
+    def _filter_locations(self, locations: object) -> JsonDocument:
         """Return the locations of the token's agents, and None for those that have since been removed.
 
         A removed location no longer names its member, so the sent ones are remembered.
         """
         table = _as_object(locations)
         own = {
-            key: self._filter_entry(each)
+            key: self._redact_other_agents(each)
             for key, each in table.items()
-            if each and self._is_own_member(_get_text(each, "member"))
+            if each and self._is_allowed_member(_get_text_field(each, "member"))
         }
-        gone = self._sent_locations & (table.keys() - own.keys())
-        self._sent_locations = (self._sent_locations | own.keys()) - gone
+        gone = self._sent_location_keys & (table.keys() - own.keys())
+        self._sent_location_keys = (self._sent_location_keys | own.keys()) - gone
         return {**own, **dict.fromkeys(gone)}
 
-    def _filter_entry(self, value: object) -> object:
+    def _redact_other_agents(self, value: object) -> object:
         """Return a JSON value with each text in it cut off where it names an agent that the token may not see."""
         match value:
             case str():
-                return self._cut_at_other_agent(value)
+                return self._truncate_at_other_agent_name(value)
             case list() | tuple():
-                return [self._filter_entry(each) for each in value]
+                return [self._redact_other_agents(each) for each in value]
             case dict():
-                return self._filter_fields(value)
+                return self._redact_entry_fields(value)
             case _:
                 return value
 
-    def _filter_fields(self, entry: Document) -> Document:
-        return {name: each if name in _UNFILTERED_FIELDS else self._filter_entry(each) for name, each in entry.items()}
+    def _redact_entry_fields(self, entry: JsonDocument) -> JsonDocument:
+        return {
+            name: each if name in _UNFILTERED_FIELDS else self._redact_other_agents(each)
+            for name, each in entry.items()
+        }
 
-    def _cut_at_other_agent(self, value: object) -> str:
+    def _truncate_at_other_agent_name(self, value: object) -> str:
         text = _as_text(value)
         if not text or _TIMESTAMP_PATTERN.fullmatch(text):
             return text
-        self._names_pattern = self._names_pattern or _compile_names(self._list_agent_names())
-        other = next((found for found in self._names_pattern.finditer(text) if not self._is_own_agent(found[0])), None)
+        self._agent_names_pattern = self._agent_names_pattern or _compile_agent_names_pattern(self._list_agent_names())
+        other = next(
+            (found for found in self._agent_names_pattern.finditer(text) if not self._is_allowed_agent(found[0])), None
+        )
         return text if other is None else text[: other.start()] + HIDDEN_PLACEHOLDER
 
     # Owners
 
-    def _is_own_agent(self, name: str) -> bool:
-        return name.lower() in self._own_agents
+    def _is_allowed_agent(self, name: str) -> bool:
+        return name.lower() in self._allowed_agents
 
-    def _is_own_member(self, name: str) -> bool:
-        return self._is_own_agent(MemberName.parse(name).agent)
+    def _is_allowed_member(self, name: str) -> bool:
+        return self._is_allowed_agent(MemberName.parse(name).agent)
 
-    def _is_own_actor(self, name: str) -> bool:
-        return (found := _ACTOR_NAME_PATTERN.fullmatch(name)) is not None and self._is_own_agent(found[1])
+    def _is_allowed_actor(self, name: str) -> bool:
+        return (found := _ACTOR_NAME_PATTERN.fullmatch(name)) is not None and self._is_allowed_agent(found[1])
 
-    def _is_own_event(self, event: Document) -> bool:
+    def _is_allowed_event(self, event: JsonDocument) -> bool:
         # The cluster, a host or a group may have the name of an agent.
-        subject = _get_text(event, "subject")
+        subject = _get_text_field(event, "subject")
         match event["kind"]:
             case EventKind.MEMBER:
-                return self._is_own_member(subject)
+                return self._is_allowed_member(subject)
             case EventKind.AGENT:
-                return self._is_own_agent(subject)
+                return self._is_allowed_agent(subject)
             case EventKind.ACTOR:
-                return self._is_own_actor(subject)
+                return self._is_allowed_actor(subject)
             case EventKind.LOCATION:
-                return self._is_own_agent(subject.rpartition(" at ")[0])
+                return self._is_allowed_agent(subject.rpartition(" at ")[0])
             case EventKind.CONFIGURATION:
-                return _get_text(event, "after").startswith("scaled by ") and self._is_own_agent(subject)
+                return _get_text_field(event, "after").startswith("scaled by ") and self._is_allowed_agent(subject)
             case _:
                 return False
 
 
-FILTERED_SCHEMAS: Final = frozenset(AnswerFilter.RULES)
+FILTERED_SCHEMAS: Final = frozenset(TokenResponseFilter.FILTERS_BY_SCHEMA)
 """The names of the response schemas that can be filtered, the only ones that a limited token gets."""
 
 
-def _pick_fields(document: object, *kept_fields: str, **rules: FilterRule) -> Document:
+def _pick_fields(document: object, *kept_fields: str, **rules: FilterRule) -> JsonDocument:
     """Return a document with `kept_fields` unchanged, `rules` applied, and all other fields emptied.
 
     Numbers are kept in every field.
@@ -294,14 +314,14 @@ def _pick_fields(document: object, *kept_fields: str, **rules: FilterRule) -> Do
     return {name: filter_field(name, value) for name, value in _as_object(document).items()}
 
 
-def _build_list_rule(rule: FilterRule) -> FilterRule:
+def _build_list_filter(rule: FilterRule) -> FilterRule:
     return lambda values: [rule(each) for each in _as_list(values)]
 
 
 # A value of another type than its schema says is a bug. It raises TypeError, so the token gets nothing.
 
 
-def _as_object(value: object) -> Document:
+def _as_object(value: object) -> JsonDocument:
     if not isinstance(value, dict):
         raise TypeError(f"expected an object, not {type(value).__name__}")
     return value
@@ -319,7 +339,7 @@ def _as_text(value: object) -> str:
     return value
 
 
-def _as_objects(value: object) -> Iterable[Document]:
+def _as_objects(value: object) -> Iterable[JsonDocument]:
     return map(_as_object, _as_list(value))
 
 
@@ -327,12 +347,12 @@ def _as_texts(value: object) -> Iterable[str]:
     return map(_as_text, _as_list(value))
 
 
-def _get_text(entry: object, field: str) -> str:
+def _get_text_field(entry: object, field: str) -> str:
     return _as_text(_as_object(entry)[field])
 
 
 @lru_cache(maxsize=4)
-def _compile_names(names: frozenset[str]) -> re.Pattern[str]:
+def _compile_agent_names_pattern(names: frozenset[str]) -> re.Pattern[str]:
     """Compile a regular expression that finds agent names as whole words.
 
     The longest name wins, so `Web` is not found in `Web-Admin`.
@@ -340,4 +360,4 @@ def _compile_names(names: frozenset[str]) -> re.Pattern[str]:
     The cluster may have the name of an agent.
     """
     words = (rf"{re.escape(name)}(?![^\W_])" for name in sorted(names, key=len, reverse=True))
-    return re.compile("|".join([_PORT_HOLDER_PATTERN, *words]).join((r"(?<![^\W_])(?<!cluster ')(?:", ")")))
+    return re.compile("|".join([_BEFORE_PORT_OWNER_PATTERN, *words]).join((r"(?<![^\W_])(?<!cluster ')(?:", ")")))

@@ -22,7 +22,7 @@ from quaestor_actors.core.states import MemberState
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class FoundProcess:
+class TaggedMemberProcess:
     """A running process whose environment variables identify it as a member of this agent."""
 
     member_id: str
@@ -35,8 +35,8 @@ class FoundProcess:
 class AdoptionPlan:
     """The agent's state from which a new supervisor resumes, and the duplicate processes to kill."""
 
-    group: AgentState
-    duplicates: tuple[FoundProcess, ...]
+    agent_state: AgentState
+    duplicate_processes: tuple[TaggedMemberProcess, ...]
     """The surplus processes of members for which another process is adopted."""
 
 
@@ -45,7 +45,7 @@ def plan_adoption(
     configured_members: Mapping[str, str],
     *,
     alive_members: Iterable[str],
-    found_processes: Iterable[FoundProcess],
+    found_processes: Iterable[TaggedMemberProcess],
     now: float,
     rules: MemberRules,
     change: Trial | None = None,
@@ -62,12 +62,12 @@ def plan_adoption(
         change: the configuration as a change that may be on trial, or None if members get it without a trial.
     """
     living = frozenset(alive_members)
-    recorded_group, found_processes = _adopt_second_processes(recorded_group, found_processes)
-    by_member: dict[str, list[FoundProcess]] = {}
+    recorded_group, found_processes = _adopt_successor_processes(recorded_group, found_processes)
+    by_member: dict[str, list[TaggedMemberProcess]] = {}
     for each in sorted(found_processes, key=attrgetter("incarnation")):
         by_member.setdefault(each.member_id, []).append(each)
     members = dict(recorded_group.members)
-    duplicates: list[FoundProcess] = []
+    duplicates: list[TaggedMemberProcess] = []
     for name, candidates in by_member.items():
         member = members.get(name)
         if member is None or name not in living:
@@ -81,7 +81,7 @@ def plan_adoption(
         duplicates += [each for each in candidates if each.process != kept]
     # The agent goes further only when it knows whether its members may start.
     offered = (
-        Trial(goal_fingerprints=MappingProxyType(dict(configured_members)))
+        Trial(target_fingerprints=MappingProxyType(dict(configured_members)))
         if change is None
         else replace(change, stage=TrialStage.WAIT)
     )
@@ -96,23 +96,23 @@ def plan_adoption(
     # The settling time may have passed while nobody polled the call counts.
     group = replace(
         group,
-        call_watch=replace(recorded_group.call_watch, is_resumed=bool(on_trial.previous_fingerprints))
+        call_monitor=replace(recorded_group.call_monitor, has_lost_earlier_polls=bool(on_trial.previous_fingerprints))
         if is_same
         else CallMonitorState(),
     )
-    return AdoptionPlan(group=group, duplicates=tuple(duplicates))
+    return AdoptionPlan(agent_state=group, duplicate_processes=tuple(duplicates))
 
 
-def _adopt_second_processes(
-    recorded_group: AgentState, found_processes: Iterable[FoundProcess]
-) -> tuple[AgentState, list[FoundProcess]]:
+def _adopt_successor_processes(
+    recorded_group: AgentState, found_processes: Iterable[TaggedMemberProcess]
+) -> tuple[AgentState, list[TaggedMemberProcess]]:
     """Match found processes to the members' recorded successors.
 
     Return the agent's state with those processes, and the found processes that did not match.
     """
     # A health check that was tried on a process begins anew.
-    successors = {name: second for name, second in recorded_group.successors.items() if not second.foreign}
-    others: list[FoundProcess] = []
+    successors = {name: second for name, second in recorded_group.successors.items() if not second.has_foreign_process}
+    others: list[TaggedMemberProcess] = []
     for each in found_processes:
         second = successors.get(each.member_id)
         if second is None or second.incarnation != each.incarnation:
@@ -123,7 +123,7 @@ def _adopt_second_processes(
     return replace(recorded_group, successors=MappingProxyType(successors)), others
 
 
-def _is_child_of_member(recorded_group: AgentState, found_process: FoundProcess) -> bool:
+def _is_child_of_member(recorded_group: AgentState, found_process: TaggedMemberProcess) -> bool:
     """Return whether a found process is a child of a member, rather than the member's own process.
 
     Such a process inherits the member's environment, and may outlive the member in a session of its own. The state file
@@ -137,7 +137,11 @@ def _is_child_of_member(recorded_group: AgentState, found_process: FoundProcess)
 
 
 def _build_adopted_member(
-    member: SupervisedMember | None, found_process: FoundProcess, fingerprint: str, now: float, rules: MemberRules
+    member: SupervisedMember | None,
+    found_process: TaggedMemberProcess,
+    fingerprint: str,
+    now: float,
+    rules: MemberRules,
 ) -> SupervisedMember:
     in_doubt = member is not None and member.incarnation == found_process.incarnation and member.state in LIVE_STATES
     if member is not None and in_doubt:

@@ -9,20 +9,20 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from quaestor_actors.core.agent.launch import compute_fingerprints
+from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.member.state import SupervisedMember, strip_successor_suffix
 from quaestor_actors.core.spec import AgentSpec
 
-EarlierSpecs = Mapping[str, tuple[int, AgentSpec]]
+StartSpecsByMember = Mapping[str, tuple[int, AgentSpec]]
 """The incarnation of each member's process and the specification that it runs with, by member.
 
 That is the last specification with the process's `LaunchSpec`.
 """
 
 
-def remember_live_specs(
-    earlier: EarlierSpecs, members: Mapping[str, SupervisedMember], before: AgentSpec
-) -> EarlierSpecs:
+def record_specs_of_running_members(
+    earlier: StartSpecsByMember, members: Mapping[str, SupervisedMember], before: AgentSpec
+) -> StartSpecsByMember:
     """Return the specification that each running member was started with.
 
     Call this before the agent switches to a new specification.
@@ -32,7 +32,7 @@ def remember_live_specs(
         members: the agent's members.
         before: the specification until now.
     """
-    current = compute_fingerprints(before)
+    current = compute_launch_fingerprints(before)
     found = {}
     for name, member in members.items():
         if member.process is None:
@@ -44,8 +44,8 @@ def remember_live_specs(
     return found
 
 
-def select_probe_spec(
-    member: SupervisedMember, spec: AgentSpec, configured_members: Mapping[str, str], earlier: EarlierSpecs
+def select_spec_for_health_check(
+    member: SupervisedMember, spec: AgentSpec, configured_members: Mapping[str, str], earlier: StartSpecsByMember
 ) -> AgentSpec:
     """Return the specification to use for a member's health check and registration.
 
@@ -55,7 +55,7 @@ def select_probe_spec(
         member: the member.
         spec: the agent's current specification.
         configured_members: the fingerprints of the configured members.
-        earlier: see `remember_live_specs`.
+        earlier: see `record_specs_of_running_members`.
     """
     name = strip_successor_suffix(member.member_id)
     incarnation, started = earlier.get(name, (0, spec))

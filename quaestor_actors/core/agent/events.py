@@ -11,7 +11,7 @@ from quaestor_actors.core.member.state import SupervisedMember
 from quaestor_actors.core.states import AgentPhase, DisplayState, MemberState
 
 
-def list_group_events(before: AgentState, after: AgentState, *, agent: str, at: float) -> list[Event]:
+def list_state_change_events(before: AgentState, after: AgentState, *, agent: str, at: float) -> list[Event]:
     """Return an event for each difference between two states of an agent.
 
     The members' events come first, in the members' order, and then those of the agent itself.
@@ -19,12 +19,12 @@ def list_group_events(before: AgentState, after: AgentState, *, agent: str, at: 
     events = [
         _build_member_event(before.members.get(name), member, at)
         for name, member in after.members.items()
-        if _has_changed(before.members.get(name), member)
+        if _has_member_changed(before.members.get(name), member)
     ]
     events += [
-        _build_second_process_event(before.successors.get(name), other, after.members[name], at)
+        _build_successor_event(before.successors.get(name), other, after.members[name], at)
         for name, other in after.successors.items()
-        if name in after.members and _has_changed(before.successors.get(name), other)
+        if name in after.members and _has_member_changed(before.successors.get(name), other)
     ]
     events += [
         Event(
@@ -67,19 +67,19 @@ def _describe_rollout_change(before: Rollout, after: Rollout) -> str:
     return ""
 
 
-def _has_changed(before: SupervisedMember | None, after: SupervisedMember) -> bool:
+def _has_member_changed(before: SupervisedMember | None, after: SupervisedMember) -> bool:
     if before is after:
         return False
-    return before is None or _build_comparison_key(before) != _build_comparison_key(after)
+    return before is None or _build_member_comparison_key(before) != _build_member_comparison_key(after)
 
 
-def _build_comparison_key(member: SupervisedMember) -> tuple[MemberState, int, bool]:
+def _build_member_comparison_key(member: SupervisedMember) -> tuple[MemberState, int, bool]:
     # A busy member keeps serving. Its event tells when it became busy, and for how long it was.
     is_busy = member.state is MemberState.SERVING and member.busy_since is not None
     return member.state, member.incarnation, is_busy
 
 
-def _build_second_process_event(
+def _build_successor_event(
     before: SupervisedMember | None, after: SupervisedMember, member: SupervisedMember, at: float
 ) -> Event:
     """Build the event for a state change of a member's successor, or of its outgoing process.
@@ -87,7 +87,7 @@ def _build_second_process_event(
     The states have other names than those of the member, such as `successor serving`.
     """
     role = "successor" if after.incarnation >= member.incarnation else "former"
-    if after.foreign or after.process == member.process:
+    if after.has_foreign_process or after.process == member.process:
         role = "new check"
     event = _build_member_event(
         None if before is None or before.incarnation != after.incarnation else before, after, at

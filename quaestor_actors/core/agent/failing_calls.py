@@ -17,72 +17,72 @@ from typing import NamedTuple
 
 from quaestor_actors.core.agent.trial import Trial
 from quaestor_actors.core.balancing.ejection import (
-    AFFINITY_MARGIN,
-    ERROR_RATE_MARGIN,
-    FIRST_DELAY_S,
+    AFFINITY_ERROR_RATE_MARGIN,
+    EJECTION_ERROR_RATE_MARGIN,
+    FIRST_EJECTION_DURATION_S,
     MIN_FAILURES_TO_EJECT,
     CallCounts,
-    fails_clearly_more,
+    has_clearly_higher_error_rate,
 )
 from quaestor_actors.core.member.state import SupervisedMember, strip_successor_suffix
 from quaestor_actors.core.offer_question import (
-    DEPARTED_MEMBERS_ADDRESS,
-    MAX_REPLACED_ADDRESSES,
-    CountedCalls,
+    DEPARTED_MEMBERS_PSEUDO_ADDRESS,
+    MAX_REPLACED_ADDRESSES_PER_QUERY,
+    LocationCallCounts,
     ServiceAddress,
 )
 from quaestor_actors.core.states import MemberState
 
-CALL_POLL_INTERVAL_S = 0.5
+CALL_COUNT_POLL_INTERVAL_S = 0.5
 
-MAX_REPORT_DELAY_S = 1.0
+MAX_CALL_REPORT_DELAY_S = 1.0
 """The longest time from the end of a call until a balancer learns of it."""
 
-DOUBT_EVIDENCE_THRESHOLD = 4.0
+SUSPICION_EVIDENCE_THRESHOLD = 4.0
 """The statistical evidence of a higher error rate at which a new process becomes suspect.
 
 Chance gives this much about once in 400 comparisons.
 """
 
-NO_CALLS_TIMEOUT_S = FIRST_DELAY_S + 2 * MAX_REPORT_DELAY_S
+SUSPECT_WITHOUT_CALLS_TIMEOUT_S = FIRST_EJECTION_DURATION_S + 2 * MAX_CALL_REPORT_DELAY_S
 """The seconds after which a suspect new process that gets no calls is judged by its earlier calls.
 
 It may be ejected, and by then even its probation should have brought a call.
 """
 
-MAX_DOUBT_WAIT_S = 10.0
+MAX_WAIT_ON_SUSPECT_PROCESS_S = 10.0
 """The seconds after which a rollout continues although a new process's error rate is still suspect."""
 
-GAP_WAIT_S = 5.0
-MIN_OBSERVED_CALLS = 20
+WAIT_FOR_FIRST_CALLS_S = 5.0
+MIN_CALLS_TO_JUDGE_NEW_PROCESS = 20
 """The number of calls to a new process after which the rollout stops waiting for its first calls.
 
-That wait lasts for `GAP_WAIT_S` at most.
+That wait lasts for `WAIT_FOR_FIRST_CALLS_S` at most.
 
 The agent waits if the calls of the settling time say nothing: on a shared port, and after a supervisor and its polls
 were lost.
 """
 
-FEW_CALLS_WAIT_S = 15.0
+MAX_WAIT_FOR_MORE_CALLS_S = 15.0
 """The longest time that a rollout waits for a new process to get enough calls to be judged.
 
 A slow start gives it few calls, and so does a client that waits for its answers. The agent waits if some of them have
 failed, or if it has hardly any while the old version has many.
 """
 
-MAX_REMEMBERED_CALLS = 1_000
+CALL_COUNT_DECAY_THRESHOLD = 1_000
 """The number of calls beyond which a new process's older call counts are scaled down.
 
 Thus a canary's good hours do not hide its failures.
 """
 
-MIN_LATEST_CALLS = 20
+MIN_RECENT_OLD_VERSION_CALLS = 20
 """The minimum number of recent calls from which the old version's current error rate is computed.
 
-Otherwise the recent calls are those of the last `MAX_REPORT_DELAY_S`.
+Otherwise the recent calls are those of the last `MAX_CALL_REPORT_DELAY_S`.
 """
 
-MAX_WATCHED_NEW_PROCESSES = 32
+MAX_MONITORED_NEW_PROCESSES = 32
 """The maximum number of new processes whose error rates are monitored.
 
 They are the ones that most recently began to serve.
@@ -102,7 +102,7 @@ class LocationVersion(Enum):
     """An old and a new process share the port, but the old one has been replaced and is stopping."""
 
 
-class WatchedLocation(NamedTuple):
+class MonitoredLocation(NamedTuple):
     """A location whose error rate is monitored during a change, with the member that serves it.
 
     If two processes share a port, the new one stands for both.
@@ -118,8 +118,8 @@ class WatchedLocation(NamedTuple):
 class CallCountSnapshot:
     """The call counts of an agent's locations, as the balancers have returned them in one poll."""
 
-    watched_locations: tuple[WatchedLocation, ...]
-    call_counts: tuple[CountedCalls, ...]
+    monitored_locations: tuple[MonitoredLocation, ...]
+    call_counts: tuple[LocationCallCounts, ...]
     """The call counts that each balancer has reported for each location.
 
     They include those of members that a new agent replaces, which belong to the old version.
@@ -127,21 +127,21 @@ class CallCountSnapshot:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _CallComparison:
+class _ErrorRateComparison:
     """The calls to one new process and to the old version in the same period, to compare error rates."""
 
-    new_calls: CallCounts = _NO_CALLS
-    old_calls: CallCounts = _NO_CALLS
-    begins_at: float = 0.0
+    new_version_calls: CallCounts = _NO_CALLS
+    old_version_calls: CallCounts = _NO_CALLS
+    counting_starts_at: float = 0.0
     """The time from which reported calls are counted for the new process.
 
     Earlier reports may be about the previous process on the port.
     """
-    inherits_ejection: bool = False
+    was_already_ejected: bool = False
     """Whether the location was already ejected before the new process had its port to itself."""
     is_ejected: bool = False
-    doubted_at: float | None = None
-    calls_since_doubt: CallCounts = _NO_CALLS
+    suspected_since: float | None = None
+    calls_since_suspected: CallCounts = _NO_CALLS
     """The calls to the new process since its error rate became suspect.
 
     Late reports of earlier calls are left out.
@@ -152,28 +152,28 @@ class _CallComparison:
 class CallMonitorState:
     """The state of the comparison of old and new error rates during one configuration change."""
 
-    final_old_calls: Mapping[str, CallCounts] = field(default_factory=lambda: MappingProxyType({}))
+    final_old_version_calls: Mapping[str, CallCounts] = field(default_factory=lambda: MappingProxyType({}))
     """The last call counts of each service's old version, set once no old member is left.
 
     Every service that the old version has offered has an entry.
     """
-    latest_old_calls: Mapping[str, tuple[tuple[float, CallCounts], ...]] = field(
+    recent_old_version_calls: Mapping[str, tuple[tuple[float, CallCounts], ...]] = field(
         default_factory=lambda: MappingProxyType({})
     )
     """The old version's recent call counts by service, each with the time of its poll."""
     totals: Mapping[ServiceAddress, Mapping[str, CallCounts]] = field(default_factory=lambda: MappingProxyType({}))
     """The cumulative call counts from the last poll, by location and balancer."""
-    comparisons: Mapping[tuple[ServiceAddress, int], _CallComparison] = field(
+    error_rate_comparisons: Mapping[tuple[ServiceAddress, int], _ErrorRateComparison] = field(
         default_factory=lambda: MappingProxyType({})
     )
     """The comparison of each new process's error rate with the old version's, by location and incarnation."""
-    is_resumed: bool = False
+    has_lost_earlier_polls: bool = False
     """Whether a supervisor's restart has lost the earlier call counts, and none have been polled since."""
-    waits_until: float = 0.0
-    few_calls_since: float | None = None
-    has_few_calls: bool = False
+    first_calls_deadline: float = 0.0
+    too_few_calls_since: float | None = None
+    has_too_few_calls: bool = False
     """Whether a new process has had too few calls so far for its error rate to be judged."""
-    has_seen_calls: bool = False
+    is_first_calls_wait_over: bool = False
     """Whether the wait for the first calls is over, because a new process had enough or time ran out."""
 
 
@@ -182,7 +182,7 @@ class _LocationSample(NamedTuple):
 
     calls: CallCounts = _NO_CALLS
     """The finished and failed calls to the location since the previous poll."""
-    ejected_for: CallCounts | None = None
+    calls_causing_ejection: CallCounts | None = None
 
 
 class _OldVersionSample(NamedTuple):
@@ -190,18 +190,18 @@ class _OldVersionSample(NamedTuple):
 
     calls: CallCounts
     """The finished and failed calls to the old version since the previous poll."""
-    latest_calls: CallCounts
+    recent_calls: CallCounts
     final_calls: CallCounts = _NO_CALLS
     """The last call counts of the old version, if no old member is left."""
-    margin: float = ERROR_RATE_MARGIN
+    margin: float = EJECTION_ERROR_RATE_MARGIN
 
 
-def list_compared_processes(
+def list_processes_to_compare(
     change: Trial, all_processes: list[SupervisedMember]
 ) -> list[tuple[SupervisedMember, LocationVersion]]:
     """Return the old and new processes whose error rates are compared, each with its version."""
-    serving = [each for each in all_processes if each.state is MemberState.SERVING and not each.foreign]
-    ports = Counter(each.port for each in all_processes if each.process is not None and not each.foreign)
+    serving = [each for each in all_processes if each.state is MemberState.SERVING and not each.has_foreign_process]
+    ports = Counter(each.port for each in all_processes if each.process is not None and not each.has_foreign_process)
     shared = {port for port, count in ports.items() if count > 1}
     previous = change.previous_fingerprints or {}
     old = [each for each in serving if each.fingerprint == previous.get(strip_successor_suffix(each.member_id))]
@@ -219,14 +219,14 @@ def list_compared_processes(
         )
 
     return [
-        *[(each, LocationVersion.OLD) for each in old if each.port not in shared][:MAX_REPLACED_ADDRESSES],
-        *((each, find_version(each)) for each in new[:MAX_WATCHED_NEW_PROCESSES]),
+        *[(each, LocationVersion.OLD) for each in old if each.port not in shared][:MAX_REPLACED_ADDRESSES_PER_QUERY],
+        *((each, find_version(each)) for each in new[:MAX_MONITORED_NEW_PROCESSES]),
     ]
 
 
-def judge_calls(
+def compare_error_rates(
     monitor: CallMonitorState, snapshot: CallCountSnapshot, now: float, *, has_stopped_old: bool
-) -> tuple[CallMonitorState, dict[WatchedLocation, str]]:
+) -> tuple[CallMonitorState, dict[MonitoredLocation, str]]:
     """Compare the error rates of the new processes with the old version's, after a poll of call counts.
 
     Return the new state, and the processes that fail the change, each with the reason.
@@ -237,75 +237,90 @@ def judge_calls(
         now: monotonic seconds.
         has_stopped_old: whether an old process that served has stopped first, perhaps before any poll.
     """
-    by_place: dict[ServiceAddress, list[CountedCalls]] = {}
+    by_place: dict[ServiceAddress, list[LocationCallCounts]] = {}
     for counted in snapshot.call_counts:
         by_place.setdefault((counted.service, counted.address), []).append(counted)
-    seen = {place: _aggregate_counts(found, monitor.totals.get(place, {})) for place, found in by_place.items()}
-    new = [each for each in snapshot.watched_locations if each.version is not LocationVersion.OLD]
+    seen = {place: _merge_balancer_counts(found, monitor.totals.get(place, {})) for place, found in by_place.items()}
+    new = [each for each in snapshot.monitored_locations if each.version is not LocationVersion.OLD]
     not_old = {each.service_address for each in new}
     olds: dict[str, _OldVersionSample] = {}
     for service in {service for service, _ in seen}:
         members = [
             each
             for at, each in seen.items()
-            if at[0] == service and at[1] != DEPARTED_MEMBERS_ADDRESS and at not in not_old
+            if at[0] == service and at[1] != DEPARTED_MEMBERS_PSEUDO_ADDRESS and at not in not_old
         ]
-        if members or has_stopped_old or service in monitor.final_old_calls:
-            departed_calls = [CallCounts(*each.total) for each in by_place.get((service, DEPARTED_MEMBERS_ADDRESS), ())]
-            monitor, olds[service] = _update_old_version(monitor, service, members, departed_calls, now)
+        if members or has_stopped_old or service in monitor.final_old_version_calls:
+            departed_calls = [
+                CallCounts(*each.total) for each in by_place.get((service, DEPARTED_MEMBERS_PSEUDO_ADDRESS), ())
+            ]
+            monitor, olds[service] = _update_old_version_calls(monitor, service, members, departed_calls, now)
             if any(each.has_affinity for each in snapshot.call_counts if each.service == service):
-                olds[service] = olds[service]._replace(margin=AFFINITY_MARGIN)
-    comparisons: dict[tuple[ServiceAddress, int], _CallComparison] = {}
-    failures: dict[WatchedLocation, str] = {}
+                olds[service] = olds[service]._replace(margin=AFFINITY_ERROR_RATE_MARGIN)
+    comparisons: dict[tuple[ServiceAddress, int], _ErrorRateComparison] = {}
+    failures: dict[MonitoredLocation, str] = {}
     for each in new:
         key, (service, _) = (each.service_address, each.incarnation), each.service_address
-        before, found = monitor.comparisons.get(key), seen.get(each.service_address)
+        before, found = monitor.error_rate_comparisons.get(key), seen.get(each.service_address)
         if each.version is not LocationVersion.NEW or (before is None and each.service_address in monitor.totals):
             # An ejection that begins while it shares the port is its own.
-            inherits = (found is None or found.ejected_for is not None) and (before is None or before.inherits_ejection)
-            comparisons[key] = _CallComparison(begins_at=now + MAX_REPORT_DELAY_S, inherits_ejection=inherits)
+            inherits = (found is None or found.calls_causing_ejection is not None) and (
+                before is None or before.was_already_ejected
+            )
+            comparisons[key] = _ErrorRateComparison(
+                counting_starts_at=now + MAX_CALL_REPORT_DELAY_S, was_already_ejected=inherits
+            )
         elif found is None or service not in olds:
-            comparisons[key] = before or _CallComparison()
+            comparisons[key] = before or _ErrorRateComparison()
         else:
-            comparisons[key] = _update_comparison(before or _CallComparison(), found, olds[service], now)
-            if reason := _find_failure(comparisons[key], olds[service], service, now):
+            comparisons[key] = _update_error_rate_comparison(
+                before or _ErrorRateComparison(), found, olds[service], now
+            )
+            if reason := _explain_error_rate_failure(comparisons[key], olds[service], service, now):
                 failures[each] = reason
     totals = {place: {each.source: CallCounts(*each.total) for each in found} for place, found in by_place.items()}
-    monitor = replace(monitor, totals=MappingProxyType(totals), comparisons=MappingProxyType(comparisons))
-    return _wait_for_calls(monitor, new, now), failures
+    monitor = replace(monitor, totals=MappingProxyType(totals), error_rate_comparisons=MappingProxyType(comparisons))
+    return _update_wait_for_calls(monitor, new, now), failures
 
 
-def _wait_for_calls(monitor: CallMonitorState, new: list[WatchedLocation], now: float) -> CallMonitorState:
+def _update_wait_for_calls(monitor: CallMonitorState, new: list[MonitoredLocation], now: float) -> CallMonitorState:
     """Update how long the rollout waits for the new processes to get enough calls to be judged."""
-    has_calls = any(monitor.latest_old_calls.values())
-    has_gap = monitor.is_resumed or (has_calls and any(each.version is LocationVersion.NEW_SOON for each in new))
-    waits_until = now + GAP_WAIT_S if has_gap else monitor.waits_until
-    has_enough = any(each.new_calls.ended >= MIN_OBSERVED_CALLS for each in monitor.comparisons.values())
-    has_seen_calls = monitor.has_seen_calls or has_enough or 0 < waits_until <= now
-    has_few_calls = not has_enough and any(map(_needs_more_calls, monitor.comparisons.values()))
-    since = now if has_few_calls and monitor.few_calls_since is None else monitor.few_calls_since
+    has_calls = any(monitor.recent_old_version_calls.values())
+    has_gap = monitor.has_lost_earlier_polls or (
+        has_calls and any(each.version is LocationVersion.NEW_SOON for each in new)
+    )
+    waits_until = now + WAIT_FOR_FIRST_CALLS_S if has_gap else monitor.first_calls_deadline
+    has_enough = any(
+        each.new_version_calls.ended >= MIN_CALLS_TO_JUDGE_NEW_PROCESS
+        for each in monitor.error_rate_comparisons.values()
+    )
+    has_seen_calls = monitor.is_first_calls_wait_over or has_enough or 0 < waits_until <= now
+    has_few_calls = not has_enough and any(map(_needs_more_calls, monitor.error_rate_comparisons.values()))
+    since = now if has_few_calls and monitor.too_few_calls_since is None else monitor.too_few_calls_since
     return replace(
         monitor,
-        is_resumed=False,
-        waits_until=waits_until,
-        few_calls_since=since,
-        has_few_calls=has_few_calls and since is not None and now < since + FEW_CALLS_WAIT_S,
-        has_seen_calls=has_seen_calls,
+        has_lost_earlier_polls=False,
+        first_calls_deadline=waits_until,
+        too_few_calls_since=since,
+        has_too_few_calls=has_few_calls and since is not None and now < since + MAX_WAIT_FOR_MORE_CALLS_S,
+        is_first_calls_wait_over=has_seen_calls,
     )
 
 
-def _needs_more_calls(comparison: _CallComparison) -> bool:
-    own, old = comparison.new_calls, comparison.old_calls
-    is_starved = own.ended < MIN_FAILURES_TO_EJECT and old.ended >= 2 * MIN_OBSERVED_CALLS
-    return is_starved or (old.ended > 0 and _has_higher_error_rate(own, old, ERROR_RATE_MARGIN))
+def _needs_more_calls(comparison: _ErrorRateComparison) -> bool:
+    own, old = comparison.new_version_calls, comparison.old_version_calls
+    is_starved = own.ended < MIN_FAILURES_TO_EJECT and old.ended >= 2 * MIN_CALLS_TO_JUDGE_NEW_PROCESS
+    return is_starved or (old.ended > 0 and _has_higher_error_rate(own, old, EJECTION_ERROR_RATE_MARGIN))
 
 
-def has_doubt(monitor: CallMonitorState, now: float) -> bool:
+def should_wait_for_more_calls(monitor: CallMonitorState, now: float) -> bool:
     """Return whether the rollout must wait, because a new process is suspect or has had too few calls."""
-    awaits_calls = monitor.has_few_calls or (now < monitor.waits_until and not monitor.has_seen_calls)
+    awaits_calls = monitor.has_too_few_calls or (
+        now < monitor.first_calls_deadline and not monitor.is_first_calls_wait_over
+    )
     return awaits_calls or any(
-        each.doubted_at is not None and now < each.doubted_at + MAX_DOUBT_WAIT_S
-        for each in monitor.comparisons.values()
+        each.suspected_since is not None and now < each.suspected_since + MAX_WAIT_ON_SUSPECT_PROCESS_S
+        for each in monitor.error_rate_comparisons.values()
     )
 
 
@@ -313,26 +328,26 @@ def _sum_calls(calls: Iterable[CallCounts]) -> CallCounts:
     return reduce(CallCounts.add, calls, _NO_CALLS)
 
 
-def _aggregate_counts(call_counts: list[CountedCalls], before: Mapping[str, CallCounts]) -> _LocationSample:
+def _merge_balancer_counts(call_counts: list[LocationCallCounts], before: Mapping[str, CallCounts]) -> _LocationSample:
     """Merge all balancers' call counts for one location into the calls since the previous poll."""
 
-    def list_increments(counts: Iterable[CountedCalls]) -> Iterator[CallCounts]:
+    def list_increments(counts: Iterable[LocationCallCounts]) -> Iterator[CallCounts]:
         for each in counts:
             growth = CallCounts(*each.total).subtract(before.get(each.source, CallCounts(*each.total)))
             # Otherwise the balancer has begun to count anew.
-            if 0 <= growth.failed <= growth.ended:
+            if 0 <= growth.failed_calls <= growth.ended:
                 yield growth
 
     from_server = [each for each in call_counts if each.is_from_server]
     ejections = (CallCounts(*each.ejected_for) for each in call_counts if each.ejected_for is not None)
     # Each balancer has the server's own counts, and the further failures that its clients have seen.
-    own = max(list_increments(from_server), key=lambda each: each.failed, default=_NO_CALLS)
+    own = max(list_increments(from_server), key=lambda each: each.failed_calls, default=_NO_CALLS)
     return _LocationSample(
         own if from_server else _sum_calls(list_increments(call_counts)), max(ejections, default=None)
     )
 
 
-def _update_old_version(
+def _update_old_version_calls(
     monitor: CallMonitorState,
     service: str,
     members: list[_LocationSample],
@@ -343,89 +358,99 @@ def _update_old_version(
 
     The counts are those of the service's old members, and of the members that have left it.
     """
-    calls, latest = _sum_calls(each.calls for each in members), monitor.latest_old_calls.get(service, ())
-    ejections = [each.ejected_for for each in members if each.ejected_for is not None]
+    calls, latest = _sum_calls(each.calls for each in members), monitor.recent_old_version_calls.get(service, ())
+    ejections = [each.calls_causing_ejection for each in members if each.calls_causing_ejection is not None]
     if members and len(ejections) == len(members):
         # They get too few calls to show that they still fail.
         latest = ((now, _sum_calls(ejections)),)
     elif calls.ended:
         latest = (*latest, (now, calls))
         while (
-            latest[0][0] <= now - MAX_REPORT_DELAY_S
-            and _sum_calls(each for _, each in latest[1:]).ended >= MIN_LATEST_CALLS
+            latest[0][0] <= now - MAX_CALL_REPORT_DELAY_S
+            and _sum_calls(each for _, each in latest[1:]).ended >= MIN_RECENT_OLD_VERSION_CALLS
         ):
             latest = latest[1:]
     # Balancers forget departed members by and by, so the greatest number is the best one.
-    previous = _NO_CALLS if members else max([monitor.final_old_calls.get(service, _NO_CALLS), *departed_calls])
+    previous = _NO_CALLS if members else max([monitor.final_old_version_calls.get(service, _NO_CALLS), *departed_calls])
     monitor = replace(
         monitor,
-        final_old_calls=MappingProxyType({**monitor.final_old_calls, service: previous}),
-        latest_old_calls=MappingProxyType({**monitor.latest_old_calls, service: latest}),
+        final_old_version_calls=MappingProxyType({**monitor.final_old_version_calls, service: previous}),
+        recent_old_version_calls=MappingProxyType({**monitor.recent_old_version_calls, service: latest}),
     )
     return monitor, _OldVersionSample(calls, _sum_calls(each for _, each in latest), previous)
 
 
-def _update_comparison(
-    before: _CallComparison, sample: _LocationSample, old: _OldVersionSample, now: float
-) -> _CallComparison:
+def _update_error_rate_comparison(
+    before: _ErrorRateComparison, sample: _LocationSample, old: _OldVersionSample, now: float
+) -> _ErrorRateComparison:
     """Add one poll's calls to a new process's comparison, and update whether the process is suspect."""
-    if now <= before.begins_at:
+    if now <= before.counting_starts_at:
         return before
-    part = MAX_REMEMBERED_CALLS / max(before.new_calls.ended, MAX_REMEMBERED_CALLS)
+    part = CALL_COUNT_DECAY_THRESHOLD / max(before.new_version_calls.ended, CALL_COUNT_DECAY_THRESHOLD)
     own, others = (
-        CallCounts(round(each.ended * part), round(each.failed * part)) for each in (before.new_calls, before.old_calls)
+        CallCounts(round(each.ended * part), round(each.failed_calls * part))
+        for each in (before.new_version_calls, before.old_version_calls)
     )
     own = own.add(sample.calls)
-    ejected_for = None if before.inherits_ejection else sample.ejected_for
+    ejected_for = None if before.was_already_ejected else sample.calls_causing_ejection
     if ejected_for is not None and not before.is_ejected and ejected_for.error_rate > own.error_rate:
         # It gets too few calls from now on to outweigh its earlier successes.
         own = ejected_for
     after = replace(
         before,
-        new_calls=own,
-        old_calls=others.add(old.calls),
-        inherits_ejection=before.inherits_ejection and sample.ejected_for is not None,
+        new_version_calls=own,
+        old_version_calls=others.add(old.calls),
+        was_already_ejected=before.was_already_ejected and sample.calls_causing_ejection is not None,
         is_ejected=ejected_for is not None,
     )
-    if not _is_doubtful(after, old):
-        return replace(after, doubted_at=None, calls_since_doubt=_NO_CALLS)
-    if after.doubted_at is None:
-        return replace(after, doubted_at=now)
+    if not _is_error_rate_suspicious(after, old):
+        return replace(after, suspected_since=None, calls_since_suspected=_NO_CALLS)
+    if after.suspected_since is None:
+        return replace(after, suspected_since=now)
     return (
-        replace(after, calls_since_doubt=after.calls_since_doubt.add(sample.calls))
-        if now >= after.doubted_at + MAX_REPORT_DELAY_S
+        replace(after, calls_since_suspected=after.calls_since_suspected.add(sample.calls))
+        if now >= after.suspected_since + MAX_CALL_REPORT_DELAY_S
         else after
     )
 
 
 def _has_higher_error_rate(own: CallCounts, others: CallCounts, margin: float) -> bool:
-    return fails_clearly_more(own, others, evidence=0.0, margin=margin)
+    return has_clearly_higher_error_rate(own, others, evidence=0.0, margin=margin)
 
 
-def _is_doubtful(comparison: _CallComparison, old: _OldVersionSample) -> bool:
-    own = comparison.new_calls
-    if not _has_higher_error_rate(own, old.latest_calls, old.margin):
+def _is_error_rate_suspicious(comparison: _ErrorRateComparison, old: _OldVersionSample) -> bool:
+    own = comparison.new_version_calls
+    if not _has_higher_error_rate(own, old.recent_calls, old.margin):
         # The old version may have begun to fail a moment ago.
         return False
-    has_evidence = fails_clearly_more(
-        own, max(comparison.old_calls, old.final_calls), evidence=DOUBT_EVIDENCE_THRESHOLD, margin=old.margin
+    has_evidence = has_clearly_higher_error_rate(
+        own,
+        max(comparison.old_version_calls, old.final_calls),
+        evidence=SUSPICION_EVIDENCE_THRESHOLD,
+        margin=old.margin,
     )
-    return comparison.is_ejected or (has_evidence and own.failed >= MIN_FAILURES_TO_EJECT)
+    return comparison.is_ejected or (has_evidence and own.failed_calls >= MIN_FAILURES_TO_EJECT)
 
 
-def _find_failure(comparison: _CallComparison, old: _OldVersionSample, service: str, now: float) -> str:
+def _explain_error_rate_failure(
+    comparison: _ErrorRateComparison, old: _OldVersionSample, service: str, now: float
+) -> str:
     """Return why a new process's error rate fails the change, or an empty string if it does not."""
-    own, later, others = comparison.new_calls, comparison.calls_since_doubt, max(comparison.old_calls, old.final_calls)
-    if comparison.doubted_at is None or not fails_clearly_more(own, others, margin=old.margin):
+    own, later, others = (
+        comparison.new_version_calls,
+        comparison.calls_since_suspected,
+        max(comparison.old_version_calls, old.final_calls),
+    )
+    if comparison.suspected_since is None or not has_clearly_higher_error_rate(own, others, margin=old.margin):
         return ""
     keeps_failing = (
         _has_higher_error_rate(later, others, old.margin)
         if later.ended
-        else now >= comparison.doubted_at + NO_CALLS_TIMEOUT_S
+        else now >= comparison.suspected_since + SUSPECT_WITHOUT_CALLS_TIMEOUT_S
     )
     if not keeps_failing:
         return ""
     return (
-        f"its new process failed {own.failed} of {own.ended} calls of {service}, "
-        f"and the old version {others.failed} of {others.ended}"
+        f"its new process failed {own.failed_calls} of {own.ended} calls of {service}, "
+        f"and the old version {others.failed_calls} of {others.ended}"
     )

@@ -24,18 +24,18 @@ from quaestor_actors.core.agent.offers import PendingOffers
 from quaestor_actors.core.agent.rolling import Rollout
 from quaestor_actors.core.agent.state import (
     AgentState,
-    CallsCounted,
+    CallCountsReceived,
     DeadlinesDue,
     Event,
-    GateClosed,
-    GateOpened,
+    JobRunDue,
     MemberFactReported,
     MembersReconfigured,
-    OffersAnswered,
+    MemberStartsAllowed,
+    MemberStartsBlocked,
+    OfferAnswersReceived,
     ReplaceAll,
     RestartMember,
     RestartRolling,
-    RunDue,
     StartAll,
     StopAll,
 )
@@ -43,23 +43,24 @@ from quaestor_actors.core.agent.successors import SuccessorOutcome, SuccessorVer
 from quaestor_actors.core.agent.trial import Trial
 from quaestor_actors.core.member import lifecycle
 from quaestor_actors.core.member.state import (
-    CHECKED_STATES,
+    HEALTH_CHECKED_STATES,
     HEALTHY_STATES,
     LIVE_STATES,
     TERMINAL_STATES,
     AgentNotice,
-    BecameIdle,
     DeadlinePassed,
     DrainRequested,
     Effect,
     Fact,
     MemberDone,
     MemberGaveUp,
+    MemberRestartDue,
     MemberRules,
-    PortHeld,
+    PortHeldByMember,
+    ProcessBecameIdle,
+    PromoteSuccessor,
     RegisterMember,
     ReplaceRequested,
-    RestartDue,
     RulesChanged,
     SpawnFailed,
     StartAdmitted,
@@ -67,7 +68,6 @@ from quaestor_actors.core.member.state import (
     StartRequested,
     StopRequested,
     SupervisedMember,
-    SwitchProcesses,
     UndrainRequested,
     WatchIdle,
     strip_successor_suffix,
@@ -77,8 +77,8 @@ from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.restart import AutoShutdown, Strategy
 from quaestor_actors.core.states import AgentPhase, MemberState
 
-GroupStep = tuple[AgentState, tuple[Effect, ...]]
-RELEASED_REASON = "another member needs its port or its data"
+AgentStateAndEffects = tuple[AgentState, tuple[Effect, ...]]
+PORT_OR_DATA_NEEDED_REASON = "another member needs its port or its data"
 
 
 def list_member_names(agent_type: str, count: int) -> list[str]:
@@ -86,16 +86,16 @@ def list_member_names(agent_type: str, count: int) -> list[str]:
     return [str(MemberName.build(agent_type, number)) for number in range(1, count + 1)]
 
 
-def create_group(configured_members: Mapping[str, str]) -> AgentState:
+def create_agent_state(configured_members: Mapping[str, str]) -> AgentState:
     """Create the initial state of an agent with the given members, none of which is started yet."""
     members = {name: SupervisedMember(member_id=name, reason="cluster start") for name in configured_members}
     goal = MappingProxyType(dict(configured_members))
     return AgentState(
-        members=MappingProxyType(members), configured_fingerprints=goal, trial=Trial(goal_fingerprints=goal)
+        members=MappingProxyType(members), configured_fingerprints=goal, trial=Trial(target_fingerprints=goal)
     )
 
 
-def decide_group(
+def apply_agent_events(
     group: AgentState,
     events: Iterable[Event],
     now: float,
@@ -103,87 +103,89 @@ def decide_group(
     draw: float,
     *,
     free_starts: int | None = None,
-) -> GroupStep:
+) -> AgentStateAndEffects:
     """Apply simultaneous events to an agent's state, and return the new state and the effects to run.
 
     The effects are in order.
 
     With `free_starts`, no more members start now, apart from those that replace a failed process.
     """
-    decision = _GroupDecision(group, now, rules, draw, free_starts)
+    decision = _AgentStateTransition(group, now, rules, draw, free_starts)
     for event in events:
         decision.handle_event(event)
-    decision.apply_consequences()
+    decision.apply_supervision_rules()
     return decision.build_result()
 
 
-def resume_group(group: AgentState, alive: Iterable[str], now: float, rules: MemberRules, draw: float) -> GroupStep:
+def resume_agent_state(
+    group: AgentState, alive: Iterable[str], now: float, rules: MemberRules, draw: float
+) -> AgentStateAndEffects:
     """Resume an agent's saved state after its supervisor has died, and return the state and effects.
 
     `alive` names the members whose recorded process still runs.
     """
-    decision = _GroupDecision(group, now, rules, draw)
+    decision = _AgentStateTransition(group, now, rules, draw)
     living = frozenset(alive)
     for member in group.all_processes:
-        decision.add_member_step(
+        decision.record_member_transition(
             lifecycle.resume_member(member, is_alive=member.member_id in living, now=now, rules=rules, random_draw=draw)
         )
-    decision.apply_consequences()
+    decision.apply_supervision_rules()
     return decision.build_result()
 
 
-def release_group(group: AgentState) -> AgentState:
+def mark_agent_unsupervised(group: AgentState) -> AgentState:
     """Return the agent's state to save at a clean shutdown, so that the next launch starts afresh."""
     return replace(group, is_supervised=False)
 
 
-def find_next_deadline(group: AgentState) -> float | None:
+def find_next_agent_deadline(group: AgentState) -> float | None:
     """Return the time of the earliest deadline of an agent or its members, or None if there is none."""
     times = [group.settles_at, *(member.deadline for member in group.all_processes)]
     return min((at for at in times if at is not None), default=None)
 
 
-def are_all_stopped(group: AgentState) -> bool:
+def are_all_members_stopped(group: AgentState) -> bool:
     """Return whether no member of an agent has a process or waits for a restart after a backoff."""
     return all(member.state in TERMINAL_STATES or member.state is MemberState.PENDING for member in group.all_processes)
 
 
 def _is_stopped_on_purpose(member: SupervisedMember) -> bool:
     """Return whether a member was stopped by an operator, or has finished its work."""
-    return not member.wanted and member.afterwards is MemberState.STOPPED
+    return not member.should_run and member.afterwards is MemberState.STOPPED
 
 
-class _GroupDecision:
+class _AgentStateTransition:
     """Computes one transition of an agent's state machine, and collects the effects that it causes."""
 
     def __init__(
         self, group: AgentState, now: float, rules: MemberRules, draw: float, free_starts: int | None = None
     ) -> None:
-        self._group = group
+        self._state = group
         self._members = dict(group.members)
         self._successors = dict(group.successors)
         self._effects: list[Effect] = []
-        self._notices: list[AgentNotice] = []
+        self._member_notices: list[AgentNotice] = []
         self._idle_members: set[str] = set()
-        self._confirmed_processes: set[str] = set()
+        self._offered_processes: set[str] = set()
         """The ids of the processes that all balancers have just confirmed they offer to clients."""
-        self._refusal_reasons: dict[str, str] = {}
+        self._offer_timeout_reasons: dict[str, str] = {}
         """The error message for each new process that the balancers have not offered within the time limit."""
-        self._ready_successors: set[str] = set()
+        self._successors_awaiting_offer: set[str] = set()
         """The members whose successor is ready, and takes over as soon as the balancers offer it."""
-        self._is_run_due = False
+        self._is_job_run_due = False
         self._now = now
         self._rules = rules
         self._random_draw = draw
-        self._free_starts = free_starts
+        self._free_start_slots = free_starts
 
-    def build_result(self) -> GroupStep:
+    def build_result(self) -> AgentStateAndEffects:
         group = replace(
-            self._group, members=MappingProxyType(self._members), successors=MappingProxyType(self._successors)
+            self._state, members=MappingProxyType(self._members), successors=MappingProxyType(self._successors)
         )
         return group, tuple(self._effects)
 
-    def add_member_step(self, step: tuple[SupervisedMember, tuple[Effect | AgentNotice, ...]]) -> None:
+    def record_member_transition(self, step: tuple[SupervisedMember, tuple[Effect | AgentNotice, ...]]) -> None:
         """Store a member's new state from its own state machine, and collect its effects and notices."""
         member, caused = step
         is_own = member.member_id in self._members
@@ -196,61 +198,65 @@ class _GroupDecision:
                 self._effects.append(each)
             elif is_own:
                 # The failure of a successor takes nothing away from the agent.
-                self._notices.append(each)
+                self._member_notices.append(each)
 
     def _find_process(self, name: str) -> SupervisedMember | None:
         return self._members.get(name) or self._successors.get(strip_successor_suffix(name))
 
-    def _apply_fact(self, names: Iterable[str], fact: Fact) -> None:
+    def _dispatch_to_members(self, names: Iterable[str], fact: Fact) -> None:
         """Pass an event to the state machine of each named member, and record the results."""
         for name in names:
             if (member := self._find_process(name)) is not None:
-                self.add_member_step(lifecycle.decide_member(member, fact, self._now, self._rules, self._random_draw))
+                self.record_member_transition(
+                    lifecycle.decide_member(member, fact, self._now, self._rules, self._random_draw)
+                )
 
     def _enter_phase(self, phase: AgentPhase, reason: str) -> None:
-        self._group = replace(self._group, phase=phase, reason=reason)
+        self._state = replace(self._state, phase=phase, reason=reason)
 
     # Events
 
     def handle_event(self, event: Event) -> None:  # noqa: C901, PLR0912 - a table
         match event:
             case StartAll():
-                self._start_all(event)
-            case GateOpened():
-                self._group = replace(self._group, is_gate_open=True)
-                if self._group.phase is AgentPhase.WAITING:
+                self._start_all_members(event)
+            case MemberStartsAllowed():
+                self._state = replace(self._state, can_start_members=True)
+                if self._state.phase is AgentPhase.WAITING:
                     self._enter_phase(AgentPhase.RUNNING, "")
-            case GateClosed():
-                self._group = replace(self._group, is_gate_open=False)
-                if self._group.phase in {AgentPhase.RUNNING, AgentPhase.WAITING}:
+            case MemberStartsBlocked():
+                self._state = replace(self._state, can_start_members=False)
+                if self._state.phase in {AgentPhase.RUNNING, AgentPhase.WAITING}:
                     self._enter_phase(AgentPhase.WAITING, event.reason)
             case StopAll():
                 self._enter_phase(AgentPhase.STOPPING, event.reason)
                 stopped = [member.member_id for member in self._all_processes]
-                self._apply_fact(stopped, StopRequested(reason=event.reason, force=event.force))
+                self._dispatch_to_members(stopped, StopRequested(reason=event.reason, force=event.force))
             case ReplaceAll():
-                self._replace_all(event)
+                self._replace_all_members(event)
             case MembersReconfigured():
-                self._reconfigure(event)
+                self._reconfigure_members(event)
             case MemberFactReported():
-                self._handle_member_fact(event)
+                self._handle_member_event(event)
             case RestartMember():
-                if self._prepare_start(event.member_id):
+                if self._prepare_manual_start(event.member_id):
                     self._restart_members([event.member_id], event.reason, by_hand=True)
             case RestartRolling():
-                names = tuple(name for name in event.members if self._prepare_start(name))
-                rollout = Rollout(reason=event.reason, remaining_members=names, number=self._group.rollout.number + 1)
-                self._group = replace(self._group, rollout=rollout, must_stop_first=False)
-            case RunDue():
-                self._is_run_due = True
-                self._apply_fact(list(self._group.configured_fingerprints), StartRequested(reason=event.reason))
-            case OffersAnswered():
-                self._handle_offer_answers(event)
-            case CallsCounted():
-                self._judge_calls(event)
+                names = tuple(name for name in event.members if self._prepare_manual_start(name))
+                rollout = Rollout(reason=event.reason, remaining_members=names, number=self._state.rollout.number + 1)
+                self._state = replace(self._state, rollout=rollout, must_stop_before_start=False)
+            case JobRunDue():
+                self._is_job_run_due = True
+                self._dispatch_to_members(
+                    list(self._state.configured_fingerprints), StartRequested(reason=event.reason)
+                )
+            case OfferAnswersReceived():
+                self._handle_balancer_answers(event)
+            case CallCountsReceived():
+                self._check_error_rates(event)
             case DeadlinesDue():
                 due = [m.member_id for m in self._all_processes if m.deadline is not None and m.deadline <= self._now]
-                self._apply_fact(due, DeadlinePassed())
+                self._dispatch_to_members(due, DeadlinePassed())
             case _:
                 assert_never(event)
 
@@ -258,31 +264,31 @@ class _GroupDecision:
     def _all_processes(self) -> tuple[SupervisedMember, ...]:
         return *self._members.values(), *self._successors.values()
 
-    def _start_all(self, event: StartAll) -> None:
-        continues = self._group.is_supervised and self._group.phase is not AgentPhase.STOPPING
-        self._group = replace(self._group, is_gate_open=event.is_gate_open, is_supervised=True)
-        if event.is_fresh_launch and continues and self._group.phase is AgentPhase.DONE:
+    def _start_all_members(self, event: StartAll) -> None:
+        continues = self._state.is_supervised and self._state.phase is not AgentPhase.STOPPING
+        self._state = replace(self._state, can_start_members=event.can_start_members, is_supervised=True)
+        if event.is_fresh_launch and continues and self._state.phase is AgentPhase.DONE:
             return
         if event.is_fresh_launch:
             # A member that was lost with the cluster has not failed, so it does not back off either.
             at_rest = TERMINAL_STATES | {MemberState.BACKING_OFF}
-            down = [m for m in self._members.values() if m.state in at_rest or not m.wanted]
+            down = [m for m in self._members.values() if m.state in at_rest or not m.should_run]
             if continues:
                 down = [m for m in down if not _is_stopped_on_purpose(m)]
             else:
-                self._group = replace(self._group, has_completed=False)
-                self._apply_fact(list(self._members), UndrainRequested(reason="cluster start"))
-            names = [m.member_id for m in down if m.member_id in self._group.configured_fingerprints]
-            self._apply_fact(names, StartRequested(reason="cluster start"))
-            self._group = replace(self._group, restart_times=())
-        if event.is_fresh_launch or self._group.phase in {AgentPhase.WAITING, AgentPhase.RUNNING}:
+                self._state = replace(self._state, has_completed=False)
+                self._dispatch_to_members(list(self._members), UndrainRequested(reason="cluster start"))
+            names = [m.member_id for m in down if m.member_id in self._state.configured_fingerprints]
+            self._dispatch_to_members(names, StartRequested(reason="cluster start"))
+            self._state = replace(self._state, restart_times=())
+        if event.is_fresh_launch or self._state.phase in {AgentPhase.WAITING, AgentPhase.RUNNING}:
             self._enter_running_or_waiting()
 
-    def _replace_all(self, event: ReplaceAll) -> None:
-        if self._group.phase is AgentPhase.STOPPING:
+    def _replace_all_members(self, event: ReplaceAll) -> None:
+        if self._state.phase is AgentPhase.STOPPING:
             return
-        names = [name for name in self._members if name in self._group.configured_fingerprints]
-        self._group = replace(self._group, restart_times=(), held_members=frozenset(names))
+        names = [name for name in self._members if name in self._state.configured_fingerprints]
+        self._state = replace(self._state, restart_times=(), held_members=frozenset(names))
         self._enter_running_or_waiting()
         self._restart_members(names, event.reason)
 
@@ -290,45 +296,49 @@ class _GroupDecision:
         """Replace the processes of members, and start members that have none."""
         for name in names:
             live = self._members[name].state in LIVE_STATES
-            if live and not self._members[name].wanted:
-                self._apply_fact([name], StartRequested(reason=reason))
+            if live and not self._members[name].should_run:
+                self._dispatch_to_members([name], StartRequested(reason=reason))
             again = ReplaceRequested(reason=reason, is_by_operator=by_hand) if live else StartRequested(reason=reason)
-            self._apply_fact([name], again)
+            self._dispatch_to_members([name], again)
 
-    def _reconfigure(self, event: MembersReconfigured) -> None:
+    def _reconfigure_members(self, event: MembersReconfigured) -> None:
         # A job that becomes a service no longer waits for its time.
         jobs = [
             name
-            for name, before in self._group.configured_fingerprints.items()
+            for name, before in self._state.configured_fingerprints.items()
             if before.startswith(JOB_FINGERPRINT_PREFIX)
         ]
-        released = event.released_members - self._group.trial.released_members
-        if event.change_number == self._group.trial.change_number:
-            self._switch_released_members(released)
+        released = event.early_stopped_members - self._state.trial.early_stopped_members
+        if event.change_number == self._state.trial.change_number:
+            self._cut_over_to_free_ports_or_data(released)
         else:
-            self._group = replace(self._group, call_watch=CallMonitorState())
-        change = trial.begin_trial(self._group.trial, self._members, event.trial, self._now)
-        self._group = replace(
-            self._group, trial=change, ports=event.ports, previous_ports=event.previous_ports, must_stop_first=False
+            self._state = replace(self._state, call_monitor=CallMonitorState())
+        change = trial.begin_trial(self._state.trial, self._members, event.trial, self._now)
+        self._state = replace(
+            self._state,
+            trial=change,
+            ports=event.ports,
+            previous_ports=event.previous_ports,
+            must_stop_before_start=False,
         )
         has_new = self._set_configured_members(
             change.configured_fingerprints,
             added_reason=event.added_reason,
-            removed_reason=RELEASED_REASON if released else event.removed_reason,
+            removed_reason=PORT_OR_DATA_NEEDED_REASON if released else event.removed_reason,
         )
-        self._apply_fact(list(self._group.configured_fingerprints), RulesChanged())
-        if self._group.phase in {AgentPhase.STOPPING, AgentPhase.DONE}:
+        self._dispatch_to_members(list(self._state.configured_fingerprints), RulesChanged())
+        if self._state.phase in {AgentPhase.STOPPING, AgentPhase.DONE}:
             return
         if not self._rules.is_job:
-            self._apply_fact(
-                [name for name in jobs if name in self._group.configured_fingerprints],
+            self._dispatch_to_members(
+                [name for name in jobs if name in self._state.configured_fingerprints],
                 StartRequested(reason=event.added_reason),
             )
         self._retry_changed_members(has_new=has_new)
 
-    def _switch_released_members(self, names: AbstractSet[str]) -> None:
+    def _cut_over_to_free_ports_or_data(self, names: AbstractSet[str]) -> None:
         """Switch members to their proven successors now, to free the ports or data of the old processes."""
-        change = self._group.trial
+        change = self._state.trial
         for name in filter(self._is_successor_for_change, sorted(names) if change.is_proven else ()):
             successor, member = self._successors.get(name), self._members.get(name)
             if (
@@ -351,52 +361,57 @@ class _GroupDecision:
         }
         others = {name: member for name, member in self._members.items() if name not in configured_members}
         self._members = {name: new.get(name) or self._members[name] for name in configured_members} | others
-        self._group = replace(self._group, configured_fingerprints=configured_members)
+        self._state = replace(self._state, configured_fingerprints=configured_members)
         back = [name for name in configured_members if not self._members[name].configured]
         for name in (*back, *others):
             self._members[name] = replace(self._members[name], configured=name in configured_members)
-        self._apply_fact(others, StopRequested(reason=removed_reason))
-        if self._group.phase is AgentPhase.DONE:
-            self._apply_fact(new, StopRequested(reason=f"auto shutdown: {self._group.reason}"))
-        elif self._group.phase is not AgentPhase.STOPPING:
-            self._apply_fact(back, StartRequested(reason=added_reason))
+        self._dispatch_to_members(others, StopRequested(reason=removed_reason))
+        if self._state.phase is AgentPhase.DONE:
+            self._dispatch_to_members(new, StopRequested(reason=f"auto shutdown: {self._state.reason}"))
+        elif self._state.phase is not AgentPhase.STOPPING:
+            self._dispatch_to_members(back, StartRequested(reason=added_reason))
         return bool(new or back)
 
     def _create_member(self, name: str, added_reason: str) -> SupervisedMember:
-        previous = self._group.trial.previous_fingerprints
+        previous = self._state.trial.previous_fingerprints
         reason = added_reason if self._members or (previous is not None and name not in previous) else "cluster start"
-        last = self._group.retired_incarnations.get(name, 0)
-        return SupervisedMember(member_id=name, reason=reason, since=self._now, incarnation=last, retired=last)
+        last = self._state.retired_incarnations.get(name, 0)
+        return SupervisedMember(
+            member_id=name, reason=reason, since=self._now, incarnation=last, retired_incarnation=last
+        )
 
     def _retry_changed_members(self, *, has_new: bool) -> None:
         """Restart the failed members and finished tasks whose launch settings have changed."""
-        configured = {} if self._rules.is_one_off else self._group.configured_fingerprints
+        configured = {} if self._rules.is_one_off else self._state.configured_fingerprints
         changed = [n for n, m in self._members.items() if n in configured and m.process is None and m.fingerprint]
         changed = [name for name in changed if self._members[name].fingerprint != configured[name]]
         if changed or has_new:
-            self._revive_agent()
+            self._resume_ended_agent()
         failed = {MemberState.FAILED, MemberState.BACKING_OFF}
         down = (self._members[name] for name in changed)
         retry = [m.member_id for m in down if m.state in failed or m.completed or m.has_failed_run]
-        self._apply_fact(retry, StartRequested(reason="its configuration changed"))
+        self._dispatch_to_members(retry, StartRequested(reason="its configuration changed"))
 
-    def _handle_member_fact(self, event: MemberFactReported) -> None:
+    def _handle_member_event(self, event: MemberFactReported) -> None:
         if event.member_id not in self._members:
-            if isinstance(event.fact, PortHeld):
-                self._fall_back_to_stop_first(strip_successor_suffix(event.member_id), event.fact)
-            self._apply_fact([event.member_id], event.fact)
+            if isinstance(event.fact, PortHeldByMember):
+                self._fall_back_to_stop_then_start(strip_successor_suffix(event.member_id), event.fact)
+            self._dispatch_to_members([event.member_id], event.fact)
             return
-        if isinstance(event.fact, StartRequested) and not self._prepare_start(event.member_id):
+        if isinstance(event.fact, StartRequested) and not self._prepare_manual_start(event.member_id):
             return
-        if isinstance(event.fact, BecameIdle) and event.fact.incarnation == self._members[event.member_id].incarnation:
+        if (
+            isinstance(event.fact, ProcessBecameIdle)
+            and event.fact.incarnation == self._members[event.member_id].incarnation
+        ):
             self._idle_members.add(event.member_id)
         if isinstance(event.fact, StopRequested):
-            self._group = replace(
-                self._group, rollout=rolling.remove_from_rollout(self._group.rollout, event.member_id)
+            self._state = replace(
+                self._state, rollout=rolling.remove_from_rollout(self._state.rollout, event.member_id)
             )
-        self._apply_fact([event.member_id], event.fact)
+        self._dispatch_to_members([event.member_id], event.fact)
 
-    def _fall_back_to_stop_first(self, name: str, port_held: PortHeld) -> None:
+    def _fall_back_to_stop_then_start(self, name: str, port_held: PortHeldByMember) -> None:
         """Cancel a successor that cannot bind its member's port, and stop the member first instead.
 
         The port does not become free while the member runs.
@@ -404,95 +419,95 @@ class _GroupDecision:
         successor = self._successors.get(name)
         if successor is None or successor.incarnation != port_held.incarnation:
             return
-        if port_held.holder != name and self._group.trial.is_open:
+        if port_held.holding_member != name and self._state.trial.is_in_progress:
             # The plan has released that member.
             return
-        by_hand = name in self._group.rollout.restarting_members
-        rollout = rolling.requeue_member(self._group.rollout, name) if by_hand else self._group.rollout
-        self._group = replace(self._group, rollout=rollout, must_stop_first=True)
+        by_hand = name in self._state.rollout.restarting_members
+        rollout = rolling.requeue_member(self._state.rollout, name) if by_hand else self._state.rollout
+        self._state = replace(self._state, rollout=rollout, must_stop_before_start=True)
         self._stop_successor(name, f"port {port_held.port} is in use, and cannot be shared")
-        self._apply_fact(
+        self._dispatch_to_members(
             [to_successor_id(name)], SpawnFailed(incarnation=port_held.incarnation, reason="the member ends first")
         )
 
-    def _prepare_start(self, name: str) -> bool:
+    def _prepare_manual_start(self, name: str) -> bool:
         """Return whether an operator may start a member, and if so resume an agent that has ended."""
-        if self._group.phase is AgentPhase.STOPPING or name not in self._group.configured_fingerprints:
+        if self._state.phase is AgentPhase.STOPPING or name not in self._state.configured_fingerprints:
             return False
-        self._revive_agent()
+        self._resume_ended_agent()
         return True
 
-    def _revive_agent(self) -> None:
-        if self._group.phase in {AgentPhase.GAVE_UP, AgentPhase.DONE}:
+    def _resume_ended_agent(self) -> None:
+        if self._state.phase in {AgentPhase.GAVE_UP, AgentPhase.DONE}:
             self._enter_running_or_waiting()
-            self._group = replace(self._group, restart_times=())
+            self._state = replace(self._state, restart_times=())
 
     def _enter_running_or_waiting(self) -> None:
-        self._enter_phase(AgentPhase.RUNNING if self._group.is_gate_open else AgentPhase.WAITING, "")
+        self._enter_phase(AgentPhase.RUNNING if self._state.can_start_members else AgentPhase.WAITING, "")
 
     # The consequences for the other members
 
-    def apply_consequences(self) -> None:
+    def apply_supervision_rules(self) -> None:
         """Apply the agent-wide supervision rules after the events, and start the members that are due.
 
         The rules are the strategy, the intensity, auto shutdown and recycling.
         """
-        while self._notices:
-            notices, self._notices = self._notices, []
+        while self._member_notices:
+            notices, self._member_notices = self._member_notices, []
             # Ends of the same moment arrive in any order. The specification's order decides whose strategy comes first.
             order = list(self._members)
             for notice in sorted(notices, key=lambda each: order.index(each.member_id)):
-                self._handle_notice(notice)
-        self._release_held_members()
-        self._judge_unconfirmed_members()
+                self._handle_member_notice(notice)
+        self._unblock_joint_restart()
+        self._fail_members_not_offered_in_time()
         if self._rules.is_one_off:
-            self._advance_one_off()
+            self._advance_one_off_step()
         else:
-            self._advance_change()
-        self._forget_ended_processes()
-        self._advance_rollout()
-        if self._group.phase is AgentPhase.RUNNING:
+            self._advance_configuration_trial()
+        self._remove_ended_successors()
+        self._advance_rolling_restart()
+        if self._state.phase is AgentPhase.RUNNING:
             self._advance_rolling_replacement()
             self._stop_job_unless_due()
-            self._admit_pending_members()
+            self._start_pending_members()
         gone = [
             n
             for n, m in self._members.items()
-            if n not in self._group.configured_fingerprints and m.state in TERMINAL_STATES
+            if n not in self._state.configured_fingerprints and m.state in TERMINAL_STATES
         ]
-        self._record_retired_incarnations({name: self._find_highest_incarnation(name) for name in gone})
+        self._record_used_incarnations({name: self._find_highest_incarnation(name) for name in gone})
         for name in gone:
             del self._members[name]
-        self._update_offer_questions()
+        self._update_processes_to_query()
         self._update_settle_time()
 
-    def _forget_ended_processes(self) -> None:
+    def _remove_ended_successors(self) -> None:
         """Remove the successors and replaced processes that have ended, so that new successors can start."""
         ended = [
-            name for name, other in self._successors.items() if not other.wanted and other.state in TERMINAL_STATES
+            name for name, other in self._successors.items() if not other.should_run and other.state in TERMINAL_STATES
         ]
         # The next process of the member must have a number that no other process had.
-        self._record_retired_incarnations({name: self._find_highest_incarnation(name) for name in ended})
+        self._record_used_incarnations({name: self._find_highest_incarnation(name) for name in ended})
         for name in ended:
             del self._successors[name]
 
-    def _record_retired_incarnations(self, incarnations: Mapping[str, int]) -> None:
+    def _record_used_incarnations(self, incarnations: Mapping[str, int]) -> None:
         if incarnations:
-            self._group = replace(
-                self._group, retired_incarnations=MappingProxyType({**self._group.retired_incarnations, **incarnations})
+            self._state = replace(
+                self._state, retired_incarnations=MappingProxyType({**self._state.retired_incarnations, **incarnations})
             )
 
-    def _handle_notice(self, notice: AgentNotice) -> None:
-        if self._group.phase not in {AgentPhase.RUNNING, AgentPhase.WAITING}:
+    def _handle_member_notice(self, notice: AgentNotice) -> None:
+        if self._state.phase not in {AgentPhase.RUNNING, AgentPhase.WAITING}:
             return
-        change, member = self._group.trial, self._members[notice.member_id]
+        change, member = self._state.trial, self._members[notice.member_id]
         if change.is_applied_to_member(member) and (
-            not isinstance(notice, MemberDone) or change.has_ended_early(member)
+            not isinstance(notice, MemberDone) or change.has_member_exited_early(member)
         ):
-            self._handle_failed_trial(notice)
+            self._handle_failure_on_trial(notice)
             return
         match notice:
-            case RestartDue():
+            case MemberRestartDue():
                 self._handle_restart_due(notice)
             case MemberGaveUp():
                 if self._rules.essential or self._rules.strategy is not Strategy.ONE_FOR_ONE:
@@ -502,43 +517,43 @@ class _GroupDecision:
             case _:
                 assert_never(notice)
 
-    def _handle_failed_trial(self, notice: AgentNotice) -> None:
+    def _handle_failure_on_trial(self, notice: AgentNotice) -> None:
         """Handle a member's failure with a configuration on trial, without restarting unchanged members.
 
         Those have the last good specification.
         """
-        if isinstance(notice, RestartDue) and notice.member_id not in self._group.held_members:
+        if isinstance(notice, MemberRestartDue) and notice.member_id not in self._state.held_members:
             tried = (
                 n
-                for n in self._list_restart_companions(notice.member_id)
-                if self._group.trial.is_applied_to_member(self._members[n])
+                for n in self._list_siblings_to_restart(notice.member_id)
+                if self._state.trial.is_applied_to_member(self._members[n])
             )
-            self._restart_with_companions(notice.member_id, list(tried))
+            self._restart_with_siblings(notice.member_id, list(tried))
 
-    def _handle_restart_due(self, notice: RestartDue) -> None:
-        if notice.member_id in self._group.held_members:
+    def _handle_restart_due(self, notice: MemberRestartDue) -> None:
+        if notice.member_id in self._state.held_members:
             # It is part of a common restart that is already under way and already counted.
             return
         intensity = self._rules.intensity
         if intensity is not None:
-            recent = (*intensity.filter_recent(self._group.restart_times, self._now), self._now)
-            self._group = replace(self._group, restart_times=recent)
+            recent = (*intensity.filter_recent_restarts(self._state.restart_times, self._now), self._now)
+            self._state = replace(self._state, restart_times=recent)
             if len(recent) > intensity.limit:
                 within = f"{len(recent)} restarts within {intensity.period_s:g} s (limit {intensity.limit})"
                 own = StopRequested(reason=f"{notice.reason}; given up after {within}", final_state=MemberState.FAILED)
-                self._apply_fact([notice.member_id], own)
+                self._dispatch_to_members([notice.member_id], own)
                 self._give_up(f"{notice.member_id}: {notice.reason}; {within}")
                 return
-        self._restart_with_companions(notice.member_id, self._list_restart_companions(notice.member_id))
+        self._restart_with_siblings(notice.member_id, self._list_siblings_to_restart(notice.member_id))
 
-    def _restart_with_companions(self, name: str, companions: list[str]) -> None:
+    def _restart_with_siblings(self, name: str, companions: list[str]) -> None:
         if not companions:
             return
-        self._group = replace(self._group, held_members=self._group.held_members | {name} | frozenset(companions))
+        self._state = replace(self._state, held_members=self._state.held_members | {name} | frozenset(companions))
         reason = f"restarted with {name} ({self._rules.strategy.value})"
-        self._apply_fact(reversed(companions), ReplaceRequested(reason=reason))
+        self._dispatch_to_members(reversed(companions), ReplaceRequested(reason=reason))
 
-    def _list_restart_companions(self, name: str) -> list[str]:
+    def _list_siblings_to_restart(self, name: str) -> list[str]:
         """Return the members that the restart strategy restarts together with the member `name`.
 
         Members that are stopped or given up are left out.
@@ -548,15 +563,17 @@ class _GroupDecision:
         order = list(self._members)
         others = order if self._rules.strategy is Strategy.ONE_FOR_ALL else order[order.index(name) + 1 :]
         # A member that failed by itself is still wanted, so its state counts, too.
-        active = {n for n, member in self._members.items() if member.wanted and member.state not in TERMINAL_STATES}
+        active = {n for n, member in self._members.items() if member.should_run and member.state not in TERMINAL_STATES}
         return [other for other in others if other != name and other in active]
 
     def _give_up(self, reason: str) -> None:
         self._enter_phase(AgentPhase.GAVE_UP, reason)
-        self._group = replace(self._group, held_members=frozenset())
+        self._state = replace(self._state, held_members=frozenset())
         # A member that failed by itself, or that an operator stopped, keeps its own reason.
-        others = [m.member_id for m in self._members.values() if m.state not in TERMINAL_STATES and m.wanted]
-        self._apply_fact(others, StopRequested(reason=f"{reason}; agent given up", final_state=MemberState.FAILED))
+        others = [m.member_id for m in self._members.values() if m.state not in TERMINAL_STATES and m.should_run]
+        self._dispatch_to_members(
+            others, StopRequested(reason=f"{reason}; agent given up", final_state=MemberState.FAILED)
+        )
 
     def _handle_member_done(self, notice: MemberDone) -> None:
         match self._rules.auto_shutdown:
@@ -566,44 +583,48 @@ class _GroupDecision:
                 return
             case _:
                 self._enter_phase(AgentPhase.DONE, f"{notice.member_id} {notice.reason}")
-                self._apply_fact(list(self._members), StopRequested(reason=f"auto shutdown: {self._group.reason}"))
+                self._dispatch_to_members(
+                    list(self._members), StopRequested(reason=f"auto shutdown: {self._state.reason}")
+                )
 
-    def _release_held_members(self) -> None:
+    def _unblock_joint_restart(self) -> None:
         """Let the members of a joint restart start, once none of them is still stopping or backing off.
 
         Some of them may be up without having been asked to end: their supervisor died before it had written down that
         they restart, and its successor found them so.
         """
         busy = {MemberState.DRAINING, MemberState.STOPPING, MemberState.BACKING_OFF}
-        held = [self._members[name] for name in self._group.held_members if name in self._members]
+        held = [self._members[name] for name in self._state.held_members if name in self._members]
         if held and not any(member.state in busy for member in held):
-            self._group = replace(self._group, held_members=frozenset())
+            self._state = replace(self._state, held_members=frozenset())
 
-    def _advance_rollout(self) -> None:
-        group = self._group
-        progress = rolling.advance_rollout(group.rollout, self._members, group.offers.unconfirmed_members)
+    def _advance_rolling_restart(self) -> None:
+        group = self._state
+        progress = rolling.advance_rollout(group.rollout, self._members, group.pending_offers.unconfirmed_members)
         if progress.is_active and group.phase not in {AgentPhase.RUNNING, AgentPhase.WAITING}:
             progress = rolling.abort_rollout(progress, group.reason or "the agent stops")
         if progress != group.rollout:
-            self._group = replace(group, rollout=progress)
+            self._state = replace(group, rollout=progress)
 
     def _advance_rolling_replacement(self) -> None:
         """Replace the next members that are outdated, due for recycling or in a rolling restart.
 
         As many are replaced as the limits allow.
         """
-        if self._group.held_members:
+        if self._state.held_members:
             return
-        self._try_new_health_check()
-        goals = self._choose_goals()
-        left, by_hand = self._group.rollout.remaining_members, self._group.rollout.reason
+        self._test_changed_health_check()
+        goals = self._choose_target_fingerprints()
+        left, by_hand = self._state.rollout.remaining_members, self._state.rollout.reason
         # A member without a process serves no clients, so it may start at once.
-        down = [name for name in left if self._members[name].state not in CHECKED_STATES]
-        rollout = rolling.begin_member_restarts(self._group.rollout, self._members, down)
-        self._apply_fact(down, StartRequested(reason=by_hand))
+        down = [name for name in left if self._members[name].state not in HEALTH_CHECKED_STATES]
+        rollout = rolling.begin_member_restarts(self._state.rollout, self._members, down)
+        self._dispatch_to_members(down, StartRequested(reason=by_hand))
         limit = self._rules.max_unavailable
-        max_surge = 0 if self._group.must_stop_first else self._rules.max_surge
-        staying = self._group.trial.goal_fingerprints if self._group.trial.previous_fingerprints is not None else goals
+        max_surge = 0 if self._state.must_stop_before_start else self._rules.max_surge
+        staying = (
+            self._state.trial.target_fingerprints if self._state.trial.previous_fingerprints is not None else goals
+        )
         choice = rolling.choose_replacements(
             # A member that has been given up, and that the change removes, must not hold up the others.
             {
@@ -617,7 +638,7 @@ class _GroupDecision:
             dict.fromkeys(rollout.remaining_members, by_hand),
             max_surge=max_surge,
             members_with_successor=frozenset(self._successors),
-            unconfirmed_members=self._group.offers.unconfirmed_members,
+            unconfirmed_members=self._state.pending_offers.unconfirmed_members,
         )
         begun = {**choice.stop_first_members, **choice.successor_first_members}
         rollout = rolling.begin_member_restarts(
@@ -626,54 +647,60 @@ class _GroupDecision:
         failed = [
             n
             for n, m in self._members.items()
-            if m.state is MemberState.FAILED and n in self._group.configured_fingerprints
+            if m.state is MemberState.FAILED and n in self._state.configured_fingerprints
         ]
         if not max_surge:
-            rollout = rolling.abort_if_stuck(rollout, failed, limit)
-        self._group = replace(self._group, rollout=rollout)
-        left_to_change = self._group.trial.list_pending_members()
-        self._assign_new_spec(
+            rollout = rolling.abort_rollout_if_stuck(rollout, failed, limit)
+        self._state = replace(self._state, rollout=rollout)
+        left_to_change = self._state.trial.list_pending_members()
+        self._switch_members_to_new_spec(
             n
             for n in choice.stop_first_members
-            if n in left_to_change and goals[n] != self._group.configured_fingerprints.get(n)
+            if n in left_to_change and goals[n] != self._state.configured_fingerprints.get(n)
         )
-        self._await_offers([*down, *choice.stop_first_members])
+        self._wait_until_members_offered([*down, *choice.stop_first_members])
         for name, reason in choice.stop_first_members.items():
-            self._apply_fact([name], ReplaceRequested(reason=reason, is_by_operator=reason == by_hand))
+            self._dispatch_to_members([name], ReplaceRequested(reason=reason, is_by_operator=reason == by_hand))
         for name, reason in choice.successor_first_members.items():
             self._start_successor(name, reason)
-        for name in choice.idle_watch_members:
+        for name in choice.members_to_watch_for_idleness:
             self._members[name] = replace(self._members[name], idle_watched=True)
             self._effects.append(WatchIdle(member_id=name, incarnation=self._members[name].incarnation))
 
-    def _choose_goals(self) -> Mapping[str, str]:
+    def _choose_target_fingerprints(self) -> Mapping[str, str]:
         """Return the fingerprint of the launch settings that each member should have now.
 
         Members that have no process are started with theirs.
         """
-        change = self._group.trial
+        change = self._state.trial
         if self._rules.is_one_off:
-            return self._keep_current_fingerprints(self._group.configured_fingerprints, self._members)
-        kept = {name: port for name, port in self._group.previous_ports.items() if name not in change.switched_at}
+            return self._keep_current_fingerprints(self._state.configured_fingerprints, self._members)
+        kept = {
+            name: port for name, port in self._state.previous_ports.items() if name not in change.switch_time_by_member
+        }
         blocked = (
-            ports.find_port_blocked_members(self._group.ports, self._all_processes, kept)
-            if self._group.ports
+            ports.find_members_with_occupied_port(self._state.ports, self._all_processes, kept)
+            if self._state.ports
             else frozenset[str]()
         )
         if change.previous_fingerprints is not None:
             followed = frozenset(
-                name for name, other in self._successors.items() if other.wanted and self._is_successor_for_change(name)
+                name
+                for name, other in self._successors.items()
+                if other.should_run and self._is_successor_for_change(name)
             )
-            goals = trial.choose_goals(change, self._members, with_successor=followed, blocked_members=blocked)
+            goals = trial.choose_target_fingerprints(
+                change, self._members, with_successor=followed, blocked_members=blocked
+            )
             self._start_members_without_process(goals)
             return goals
         if not blocked:
-            return self._group.configured_fingerprints
-        outdated = rolling.list_outdated_members(self._members, self._group.configured_fingerprints)
+            return self._state.configured_fingerprints
+        outdated = rolling.list_outdated_members(self._members, self._state.configured_fingerprints)
         if not self._successors and blocked.issuperset(outdated):
             # Each has the port of the next one.
-            self._apply_fact(outdated, ReplaceRequested(reason=rolling.CHANGED_REASON))
-        return self._keep_current_fingerprints(self._group.configured_fingerprints, blocked)
+            self._dispatch_to_members(outdated, ReplaceRequested(reason=rolling.CONFIGURATION_CHANGED_REASON))
+        return self._keep_current_fingerprints(self._state.configured_fingerprints, blocked)
 
     def _keep_current_fingerprints(self, goals: Mapping[str, str], names: Iterable[str]) -> Mapping[str, str]:
         """Return the target fingerprints with the named members left at their current ones.
@@ -684,11 +711,11 @@ class _GroupDecision:
 
     def _stop_job_unless_due(self) -> None:
         """Cancel a job's pending start unless one of its runs is due."""
-        if self._rules.is_job and not self._is_run_due:
+        if self._rules.is_job and not self._is_job_run_due:
             pending = [name for name, member in self._members.items() if member.state is MemberState.PENDING]
-            self._apply_fact(pending, StopRequested(reason="waits for its time"))
+            self._dispatch_to_members(pending, StopRequested(reason="waits for its time"))
 
-    def _admit_pending_members(self) -> None:
+    def _start_pending_members(self) -> None:
         """Start pending members, up to the limit on concurrent starts."""
         limit = self._rules.start_concurrency if self._rules.has_health_check else None
         everyone = self._all_processes
@@ -697,56 +724,61 @@ class _GroupDecision:
             name = strip_successor_suffix(member.member_id)
             if limit is not None and starting >= limit:
                 return
-            if member.state is not MemberState.PENDING or not member.wanted or name in self._group.held_members:
+            if member.state is not MemberState.PENDING or not member.should_run or name in self._state.held_members:
                 continue
-            if name not in self._group.configured_fingerprints:
+            if name not in self._state.configured_fingerprints:
                 continue
-            if self._free_starts is not None:
+            if self._free_start_slots is not None:
                 # Clients miss a member that has failed. All others can wait for a start slot.
-                if self._free_starts <= 0 and not member.failures:
+                if self._free_start_slots <= 0 and not member.consecutive_failures:
                     continue
-                self._free_starts -= 1
-            self._admit_member(member)
+                self._free_start_slots -= 1
+            self._start_pending_member(member)
             starting += 1
 
-    def _admit_member(self, member: SupervisedMember) -> None:
+    def _start_pending_member(self, member: SupervisedMember) -> None:
         """Start a pending member, with an incarnation number that none of its processes has had."""
         name = strip_successor_suffix(member.member_id)
         if skipped := max(0, self._find_highest_incarnation(name) - member.incarnation):
             # Only processes that took the place of another one count as restarts.
-            incarnation, retired = member.incarnation + skipped, member.retired + skipped
-            self.add_member_step((replace(member, incarnation=incarnation, retired=retired), ()))
+            incarnation, retired = member.incarnation + skipped, member.retired_incarnation + skipped
+            self.record_member_transition((replace(member, incarnation=incarnation, retired_incarnation=retired), ()))
         fingerprint = (
-            self._group.configured_fingerprints[name] if member.member_id == name else self._find_goal_fingerprint(name)
+            self._state.configured_fingerprints[name]
+            if member.member_id == name
+            else self._find_successor_fingerprint(name)
         )
-        self._apply_fact([member.member_id], StartAdmitted(fingerprint=fingerprint))
+        self._dispatch_to_members([member.member_id], StartAdmitted(fingerprint=fingerprint))
 
     def _find_highest_incarnation(self, name: str) -> int:
         """Return the highest incarnation that any process of a member has had."""
         own = (
             member.incarnation for member in (self._members.get(name), self._successors.get(name)) if member is not None
         )
-        return max(*own, self._group.retired_incarnations.get(name, 0), 0)
+        return max(*own, self._state.retired_incarnations.get(name, 0), 0)
 
     # A changed specification, and the successors beside members
 
     def _set_trial(self, new_trial: Trial) -> None:
-        if new_trial is (before := self._group.trial):
+        if new_trial is (before := self._state.trial):
             return
-        self._group = replace(self._group, trial=new_trial)
-        if new_trial.previous_fingerprints is not None and new_trial.switched_at is not before.switched_at:
+        self._state = replace(self._state, trial=new_trial)
+        if (
+            new_trial.previous_fingerprints is not None
+            and new_trial.switch_time_by_member is not before.switch_time_by_member
+        ):
             self._set_configured_members(
                 new_trial.configured_fingerprints,
                 added_reason="added to the configuration",
                 removed_reason=new_trial.stop_reason or "no longer configured",
             )
 
-    def _find_goal_fingerprint(self, name: str) -> str:
+    def _find_successor_fingerprint(self, name: str) -> str:
         """Return the fingerprint of the launch settings that a member's successor is started with."""
         return (
-            self._group.trial.goal_fingerprints[name]
+            self._state.trial.target_fingerprints[name]
             if self._is_successor_for_change(name)
-            else self._group.configured_fingerprints[name]
+            else self._state.configured_fingerprints[name]
         )
 
     def _is_successor_for_change(self, name: str) -> bool:
@@ -754,28 +786,28 @@ class _GroupDecision:
 
         The successor of a rolling restart changes nothing.
         """
-        change = self._group.trial
+        change = self._state.trial
         return (
-            change.is_open
-            and name not in self._group.rollout.restarting_members
+            change.is_in_progress
+            and name not in self._state.rollout.restarting_members
             and name in change.list_pending_members()
         )
 
-    def _assign_new_spec(self, names: Iterable[str]) -> None:
+    def _switch_members_to_new_spec(self, names: Iterable[str]) -> None:
         """Switch members that are being stopped, or have no process, to the configuration on trial."""
         if names := list(names):
-            change = trial.record_switched_members(self._group.trial, names, self._now, is_proven=False)
+            change = trial.record_switched_members(self._state.trial, names, self._now, is_proven=False)
             up = (
                 n
                 for n in names
                 if self._rules.has_health_check and n in self._members and self._members[n].state in HEALTHY_STATES
             )
-            self._set_trial(replace(change, previously_serving=change.previously_serving.union(up)))
-            self._await_offers(names)
+            self._set_trial(replace(change, previously_serving_members=change.previously_serving_members.union(up)))
+            self._wait_until_members_offered(names)
 
     def _start_members_without_process(self, goals: Mapping[str, str]) -> None:
         """Start the new members, and the members without a process, with the new specification."""
-        configured = self._group.configured_fingerprints
+        configured = self._state.configured_fingerprints
         changed = (
             name for name, goal in goals.items() if goal != configured.get(name) and name not in self._successors
         )
@@ -785,36 +817,38 @@ class _GroupDecision:
 
     def _start_with_new_spec(self, names: list[str]) -> None:
         known = [name for name in names if name in self._members]
-        self._assign_new_spec(names)
+        self._switch_members_to_new_spec(names)
         down = [name for name in known if self._members[name].state not in LIVE_STATES]
-        self._apply_fact(down, StartRequested(reason=rolling.CHANGED_REASON))
+        self._dispatch_to_members(down, StartRequested(reason=rolling.CONFIGURATION_CHANGED_REASON))
 
-    def _advance_one_off(self) -> None:
+    def _advance_one_off_step(self) -> None:
         """Evaluate the runs of a one-off step, and start or stop runs as a configuration change requires."""
-        if self._group.phase is AgentPhase.STOPPING:
+        if self._state.phase is AgentPhase.STOPPING:
             return
-        self._set_trial(one_off.judge_runs(self._group.trial, self._members))
-        change, configured = self._group.trial, self._group.configured_fingerprints
-        if configured and one_off.have_completed(configured, self._members):
-            self._group = replace(self._group, has_completed=True)
-        is_limited = one_off.has_time_limit(change, self._members, had_time_limit=self._group.has_time_limit)
-        self._group = replace(self._group, has_time_limit=is_limited)
+        self._set_trial(one_off.update_trial_from_runs(self._state.trial, self._members))
+        change, configured = self._state.trial, self._state.configured_fingerprints
+        if configured and one_off.have_all_members_completed(configured, self._members):
+            self._state = replace(self._state, has_completed=True)
+        is_limited = one_off.is_run_time_limited(change, self._members, had_time_limit=self._state.has_blocked_change)
+        self._state = replace(self._state, has_blocked_change=is_limited)
         late = [name for name, at in self._list_run_deadlines().items() if at <= self._now]
-        self._apply_fact(late, StopRequested(reason=one_off.describe_overdue(self._rules.max_run_s)))
-        if due := one_off.find_due_runs(change, self._members):
-            self._revive_agent()
+        self._dispatch_to_members(late, StopRequested(reason=one_off.describe_run_timeout(self._rules.max_run_s)))
+        if due := one_off.list_members_due_to_run(change, self._members):
+            self._resume_ended_agent()
             self._start_with_new_spec(due)
             return
         for name, fingerprint in configured.items():
             if name in self._members and one_off.has_failed_with_other_spec(self._members[name], fingerprint):
-                self._revive_agent()
-                if self._group.has_completed:
+                self._resume_ended_agent()
+                if self._state.has_completed:
                     self._members[name] = one_off.restore_completed_state(self._members[name], self._now)
                 else:
-                    self._apply_fact([name], StartRequested(reason=rolling.CHANGED_REASON))
+                    self._dispatch_to_members([name], StartRequested(reason=rolling.CONFIGURATION_CHANGED_REASON))
 
     def _list_run_deadlines(self) -> dict[str, float]:
-        return one_off.list_run_deadlines(self._members, self._rules.max_run_s) if self._group.has_time_limit else {}
+        return (
+            one_off.list_run_deadlines(self._members, self._rules.max_run_s) if self._state.has_blocked_change else {}
+        )
 
     def _start_successor(self, name: str, reason: str) -> None:
         """Start a successor, which is a new process that replaces a member as soon as it serves."""
@@ -824,21 +858,21 @@ class _GroupDecision:
             reason=reason,
             since=self._now,
             incarnation=member.incarnation,
-            retired=member.retired,
+            retired_incarnation=member.retired_incarnation,
         )
 
-    def _try_new_health_check(self) -> None:
+    def _test_changed_health_check(self) -> None:
         """Test a changed health check on one healthy member, before it is applied to all members.
 
         The previous check keeps running meanwhile.
         """
-        if not self._group.trial.is_testing_new_check or self._successors:
+        if not self._state.trial.is_testing_new_health_check or self._successors:
             return
         for name, member in self._members.items():
             if (
                 member.state in HEALTHY_STATES
                 and member.process is not None
-                and name in self._group.configured_fingerprints
+                and name in self._state.configured_fingerprints
             ):
                 # The check does not own the process: whatever it finds, the process keeps running.
                 tried = SupervisedMember(
@@ -849,7 +883,7 @@ class _GroupDecision:
                     incarnation=member.incarnation,
                     process=member.process,
                     port=member.port,
-                    foreign=True,
+                    has_foreign_process=True,
                     fingerprint=member.fingerprint,
                     deadline=self._now + self._rules.startup_deadline_s,
                 )
@@ -858,82 +892,87 @@ class _GroupDecision:
                 return
         if not any(
             trial.is_serving_or_starting(self._members[name])
-            for name in self._group.configured_fingerprints
+            for name in self._state.configured_fingerprints
             if name in self._members
         ):
             # Nobody serves by the previous check, so the new one may be the remedy.
-            self._set_trial(replace(self._group.trial, is_proven=True))
+            self._set_trial(replace(self._state.trial, is_proven=True))
 
-    def _judge_new_health_check(self, name: str, trial_process: SupervisedMember) -> None:
-        change, member = self._group.trial, self._members.get(name)
-        failure = trial.find_failure(trial_process)
+    def _evaluate_changed_health_check(self, name: str, trial_process: SupervisedMember) -> None:
+        change, member = self._state.trial, self._members.get(name)
+        failure = trial.find_process_failure(trial_process)
         if (
             member is None
             or member.process is None
             or (trial_process.process is not None and member.process != trial_process.process)
         ):
             self._stop_successor(name, "the health check need not be tried any more")
-        elif failure and change.is_testing_new_check:
+        elif failure and change.is_testing_new_health_check:
             self._set_trial(
                 trial.fail_trial(change, name, f"the changed health check fails: {trial_process.check or failure}")
             )
             self._stop_successor(name, "the previous health check continues")
-        elif not change.is_testing_new_check:
-            is_right = change.is_proven and change.has_new_check
+        elif not change.is_testing_new_health_check:
+            is_right = change.is_proven and change.has_new_health_check
             self._stop_successor(name, f"the health check {'is right' if is_right else 'need not be tried any more'}")
 
-    def _advance_change(self) -> None:
+    def _advance_configuration_trial(self) -> None:
         """Advance the trial of a configuration, promoting successors that serve and failing it on errors.
 
         The change is stopped if a new process has failed.
         """
         waiting = {
-            to_successor_id(name) for name in self._successors if self._awaits_offer(name)
-        } | self._group.offers.unconfirmed_members
-        change = trial.judge_trial(
-            self._group.trial, self._members, self._successors, self._now, self._rules.settle_s, unconfirmed_ids=waiting
+            to_successor_id(name) for name in self._successors if self._needs_balancer_confirmation(name)
+        } | self._state.pending_offers.unconfirmed_members
+        change = trial.evaluate_trial(
+            self._state.trial,
+            self._members,
+            self._successors,
+            self._now,
+            self._rules.settle_time_s,
+            unconfirmed_ids=waiting,
         )
         self._set_trial(change)
         if (
-            change.is_open
-            and self._group.phase is AgentPhase.GAVE_UP
+            change.is_in_progress
+            and self._state.phase is AgentPhase.GAVE_UP
             and trial.count_pending_members(change, self._members)
         ):
             # The change may be the remedy.
-            self._revive_agent()
+            self._resume_ended_agent()
         for name, other in list(self._successors.items()):
             member = self._members.get(name)
             # A successor gets a number of its own with its start.
             is_same = member is not None and other.fingerprint and other.incarnation == member.incarnation
-            if other.wanted and (is_same or other.foreign):
-                self._judge_new_health_check(name, other)
-            elif other.wanted:
-                self._judge_successor(name, other)
+            if other.should_run and (is_same or other.has_foreign_process):
+                self._evaluate_changed_health_check(name, other)
+            elif other.should_run:
+                self._promote_or_stop_successor(name, other)
 
-    def _judge_successor(self, name: str, successor: SupervisedMember) -> None:
+    def _promote_or_stop_successor(self, name: str, successor: SupervisedMember) -> None:
         member = self._members.get(name)
-        if member is None or name not in self._group.configured_fingerprints:
+        if member is None or name not in self._state.configured_fingerprints:
             self._stop_successor(name, "the member is no longer configured")
             return
-        change, by_hand = self._group.trial, name in self._group.rollout.restarting_members
-        verdict = successors.judge_successor(
-            successor, member, change, goal=self._find_goal_fingerprint(name), is_manual_restart=by_hand
+        change, by_hand = self._state.trial, name in self._state.rollout.restarting_members
+        verdict = successors.decide_successor_outcome(
+            successor, member, change, goal=self._find_successor_fingerprint(name), is_manual_restart=by_hand
         )
         # Without a trial or an operator, there is nothing that could fail. So both processes keep serving.
         may_fail = by_hand or self._is_successor_for_change(name)
         if (
             may_fail
             and verdict.outcome in {SuccessorOutcome.WAITS, SuccessorOutcome.TAKES_OVER}
-            and to_successor_id(name) in self._refusal_reasons
+            and to_successor_id(name) in self._offer_timeout_reasons
         ):
             verdict = SuccessorVerdict(
-                outcome=SuccessorOutcome.FAILED, reason=self._refusal_reasons[to_successor_id(name)]
+                outcome=SuccessorOutcome.FAILED, reason=self._offer_timeout_reasons[to_successor_id(name)]
             )
         match verdict.outcome:
             case SuccessorOutcome.WAITS:
                 return
-            case SuccessorOutcome.TAKES_OVER if self._awaits_offer(name):
-                self._ready_successors.add(name)
+            case SuccessorOutcome.TAKES_OVER if self._needs_balancer_confirmation(name):
+                self._successors_awaiting_offer.add(name)
             case SuccessorOutcome.TAKES_OVER:
                 self._switch_to_successor(name)
             case SuccessorOutcome.NOT_NEEDED:
@@ -942,15 +981,19 @@ class _GroupDecision:
                 if self._is_successor_for_change(name):
                     self._set_trial(trial.fail_trial(change, name, verdict.reason))
                 if by_hand:
-                    what = "" if to_successor_id(name) in self._refusal_reasons else " did not serve after its restart"
+                    what = (
+                        ""
+                        if to_successor_id(name) in self._offer_timeout_reasons
+                        else " did not serve after its restart"
+                    )
                     why = f"{name}{what}: {verdict.reason}"
-                    self._group = replace(self._group, rollout=rolling.abort_rollout(self._group.rollout, why))
+                    self._state = replace(self._state, rollout=rolling.abort_rollout(self._state.rollout, why))
                 self._stop_successor(name, f"{verdict.reason}; the previous process keeps running")
             case _:
                 assert_never(verdict.outcome)
 
     def _stop_successor(self, name: str, reason: str) -> None:
-        self._apply_fact([to_successor_id(name)], StopRequested(reason=reason))
+        self._dispatch_to_members([to_successor_id(name)], StopRequested(reason=reason))
 
     def _switch_to_successor(self, name: str) -> None:
         """Make a successor the member's process, and drain and stop the previous process."""
@@ -958,134 +1001,147 @@ class _GroupDecision:
         self._members[name] = replace(successor, member_id=name)
         self._successors[name] = replace(previous, member_id=to_successor_id(name))
         if self._is_successor_for_change(name):
-            self._set_trial(trial.record_switched_members(self._group.trial, [name], self._now, is_proven=True))
-        if to_successor_id(name) not in self._confirmed_processes:
-            self._await_offers([name])
-        self._effects.append(SwitchProcesses(member_id=name))
+            self._set_trial(trial.record_switched_members(self._state.trial, [name], self._now, is_proven=True))
+        if to_successor_id(name) not in self._offered_processes:
+            self._wait_until_members_offered([name])
+        self._effects.append(PromoteSuccessor(member_id=name))
         if self._rules.has_health_check:
             self._effects.append(StartProbe(member_id=name, incarnation=successor.incarnation))
         if previous.drained is not None:
-            self._apply_fact([name], DrainRequested(reason=previous.drained))
+            self._dispatch_to_members([name], DrainRequested(reason=previous.drained))
         elif successor.port is not None:
             registered = RegisterMember(member_id=name, incarnation=successor.incarnation, port=successor.port)
             self._effects.append(registered)
         self._stop_successor(name, "its successor serves")
 
     def _update_settle_time(self) -> None:
-        change = self._group.trial
+        change = self._state.trial
         if self._rules.is_one_off:
             at = min(self._list_run_deadlines().values(), default=None)
         else:
-            at = trial.find_settle_time(change, self._members, self._successors, self._rules.settle_s)
+            at = trial.find_settle_time(change, self._members, self._successors, self._rules.settle_time_s)
             # After the settling time, only the balancers' answer is missing.
-            at = None if at is not None and at <= self._now and self._group.offers.processes_to_query else at
-        if at != self._group.settles_at:
-            self._group = replace(self._group, settles_at=at)
+            at = None if at is not None and at <= self._now and self._state.pending_offers.processes_to_query else at
+        if at != self._state.settles_at:
+            self._state = replace(self._state, settles_at=at)
 
     # What the balancers offer
 
-    def _set_offers(self, new_offers: PendingOffers) -> None:
-        if new_offers is not self._group.offers:
-            self._group = replace(self._group, offers=new_offers)
+    def _set_pending_offers(self, new_offers: PendingOffers) -> None:
+        if new_offers is not self._state.pending_offers:
+            self._state = replace(self._state, pending_offers=new_offers)
 
-    def _await_offers(self, names: list[str]) -> None:
+    def _wait_until_members_offered(self, names: list[str]) -> None:
         """Make the rollout wait until the balancers offer the new processes of these members to clients."""
-        if names and self._rules.offer_limit_s is not None:
-            self._set_offers(
-                replace(self._group.offers, unconfirmed_members=self._group.offers.unconfirmed_members.union(names))
+        if names and self._rules.balancer_offer_timeout_s is not None:
+            self._set_pending_offers(
+                replace(
+                    self._state.pending_offers,
+                    unconfirmed_members=self._state.pending_offers.unconfirmed_members.union(names),
+                )
             )
 
-    def _awaits_offer(self, name: str) -> bool:
+    def _needs_balancer_confirmation(self, name: str) -> bool:
         """Return whether a member's successor must still be confirmed as offered by the balancers."""
         if (
-            self._rules.offer_limit_s is None
+            self._rules.balancer_offer_timeout_s is None
             or name not in self._members
-            or to_successor_id(name) in self._confirmed_processes
+            or to_successor_id(name) in self._offered_processes
         ):
             return False
         return offers.has_separate_location(self._successors[name], self._members[name])
 
-    def _handle_offer_answers(self, event: OffersAnswered) -> None:
-        limit_s = self._rules.offer_limit_s
+    def _handle_balancer_answers(self, event: OfferAnswersReceived) -> None:
+        limit_s = self._rules.balancer_offer_timeout_s
         for answer in event.answers:
             name, process = answer.member_id, self._find_process(answer.member_id)
             if (
-                name not in self._group.offers.processes_to_query
+                name not in self._state.pending_offers.processes_to_query
                 or process is None
                 or process.incarnation != answer.incarnation
             ):
                 continue
-            self._set_offers(offers.record_answer(self._group.offers, answer, self._now))
-            if not answer.objection:
-                self._confirmed_processes.add(name)
-            elif limit_s is not None and self._now >= self._group.offers.objections[name].since + limit_s:
-                self._refusal_reasons[name] = (
-                    f"its new process was not offered within {limit_s:g} s: {answer.objection}"
+            self._set_pending_offers(offers.record_balancer_answer(self._state.pending_offers, answer, self._now))
+            if not answer.not_offered_reason:
+                self._offered_processes.add(name)
+            elif limit_s is not None and self._now >= self._state.pending_offers.objections[name].since + limit_s:
+                self._offer_timeout_reasons[name] = (
+                    f"its new process was not offered within {limit_s:g} s: {answer.not_offered_reason}"
                 )
 
-    def _judge_calls(self, event: CallsCounted) -> None:
+    def _check_error_rates(self, event: CallCountsReceived) -> None:
         """Fail the change if a new process has a clearly higher error rate than the old version.
 
         The change waits for as long as that is undecided.
         """
-        change = self._group.trial
-        if event.change_number != change.change_number or not change.compares_calls:
+        change = self._state.trial
+        if event.change_number != change.change_number or not change.compares_error_rates:
             return
-        watch, failures = failing_calls.judge_calls(
-            self._group.call_watch, event.poll, self._now, has_stopped_old=bool(change.previously_serving)
+        watch, failures = failing_calls.compare_error_rates(
+            self._state.call_monitor,
+            event.call_counts,
+            self._now,
+            has_stopped_old=bool(change.previously_serving_members),
         )
-        self._group = replace(self._group, call_watch=watch)
+        self._state = replace(self._state, call_monitor=watch)
         for watched, reason in failures.items():
             name, second = watched.member, self._successors.get(watched.member)
-            if second is not None and second.wanted and second.incarnation == watched.incarnation:
+            if second is not None and second.should_run and second.incarnation == watched.incarnation:
                 self._stop_successor(name, f"{reason}; the previous process keeps running")
             change = trial.fail_trial(change, name, reason)
-        self._set_trial(replace(change, may_fail_more_calls=not failures and failing_calls.has_doubt(watch, self._now)))
+        self._set_trial(
+            replace(
+                change,
+                seems_to_raise_error_rate=not failures and failing_calls.should_wait_for_more_calls(watch, self._now),
+            )
+        )
 
-    def _judge_unconfirmed_members(self) -> None:
+    def _fail_members_not_offered_in_time(self) -> None:
         """Fail a change or rolling restart if the balancers have not offered a new process in time.
 
         Members that nothing waits for any more are forgotten.
         """
-        if not (unconfirmed := self._group.offers.unconfirmed_members):
+        if not (unconfirmed := self._state.pending_offers.unconfirmed_members):
             return
-        for name in sorted(unconfirmed & self._refusal_reasons.keys()):
-            if self._group.trial.is_open and self._group.trial.changes_member(name):
-                self._set_trial(trial.fail_trial(self._group.trial, name, self._refusal_reasons[name]))
-            if name in self._group.rollout.restarting_members:
-                aborted = rolling.abort_rollout(self._group.rollout, f"{name}: {self._refusal_reasons[name]}")
-                self._group = replace(self._group, rollout=aborted)
-        group = self._group
+        for name in sorted(unconfirmed & self._offer_timeout_reasons.keys()):
+            if self._state.trial.is_in_progress and self._state.trial.changes_member(name):
+                self._set_trial(trial.fail_trial(self._state.trial, name, self._offer_timeout_reasons[name]))
+            if name in self._state.rollout.restarting_members:
+                aborted = rolling.abort_rollout(self._state.rollout, f"{name}: {self._offer_timeout_reasons[name]}")
+                self._state = replace(self._state, rollout=aborted)
+        group = self._state
         has_outdated = bool(rolling.list_outdated_members(self._members, group.configured_fingerprints))
         awaited = frozenset(
             name
             for name in unconfirmed
-            if self._rules.offer_limit_s is not None
+            if self._rules.balancer_offer_timeout_s is not None
             and name not in group.rollout.remaining_members
             and offers.can_be_offered(self._members.get(name), group.configured_fingerprints.get(name))
             and (
                 has_outdated
                 or name in group.rollout.restarting_members
-                or (group.trial.is_open and group.trial.changes_member(name))
+                or (group.trial.is_in_progress and group.trial.changes_member(name))
             )
         )
         if awaited != unconfirmed:
-            self._set_offers(replace(group.offers, unconfirmed_members=awaited))
+            self._set_pending_offers(replace(group.pending_offers, unconfirmed_members=awaited))
 
-    def _update_offer_questions(self) -> None:
+    def _update_processes_to_query(self) -> None:
         """Update the list of new processes that the balancers must be asked whether they offer.
 
         These are the processes whose next step waits only for that answer.
         """
-        change, unconfirmed = self._group.trial, self._group.offers.unconfirmed_members
+        change, unconfirmed = self._state.trial, self._state.pending_offers.unconfirmed_members
         # A process may be offered at first, and withheld before it has proven the change.
-        is_proving = change.is_open and not change.is_proven
+        is_proving = change.is_in_progress and not change.is_proven
 
         def is_due(process: SupervisedMember) -> bool:
             name = strip_successor_suffix(process.member_id)
             is_tried = is_proving and change.is_applied_to_process(process)
             is_settling = (
-                is_tried and name not in self._ready_successors and self._now < process.since + self._rules.settle_s
+                is_tried
+                and name not in self._successors_awaiting_offer
+                and self._now < process.since + self._rules.settle_time_s
             )
             return process.state is MemberState.SERVING and not is_settling
 
@@ -1096,7 +1152,7 @@ class _GroupDecision:
         seconds = (
             second
             for name, second in self._successors.items()
-            if self._awaits_offer(name) and (name in self._ready_successors or is_proving)
+            if self._needs_balancer_confirmation(name) and (name in self._successors_awaiting_offer or is_proving)
         )
         asked = (each.member_id for each in (*seconds, *members) if is_due(each))
-        self._set_offers(offers.set_processes_to_query(self._group.offers, tuple(asked)))
+        self._set_pending_offers(offers.set_processes_to_query(self._state.pending_offers, tuple(asked)))

@@ -59,21 +59,21 @@ _PRODUCT_BY_JAVA_CLASS: Final = {
 }
 
 _SHELLS: Final = frozenset({"sh", "bash", "dash", "ash", "zsh"})
-_WRAPPER_PATTERN: Final = re.compile(
+_COMMAND_WRAPPER_PATTERN: Final = re.compile(
     r"exec|env|nice|ionice|nohup|setsid|stdbuf|taskset|numactl|sudo|runuser|setpriv|chpst|tini|dumb-init|"
     r"docker-entrypoint|python[\d.]*|uvx?|poetry|pipenv|pdm|run"
 )
 """The pattern of programs such as `env` or `nice`, which run the command in their arguments."""
-_WRAPPERS_WITH_USER: Final = frozenset({"gosu", "su-exec", "setuidgid", "s6-setuidgid"})
-_USER_OPTIONS: Final = frozenset({"-u", "--user", "-g", "--group"})
+_WRAPPERS_WITH_USER_ARGUMENT: Final = frozenset({"gosu", "su-exec", "setuidgid", "s6-setuidgid"})
+_USER_AND_GROUP_OPTIONS: Final = frozenset({"-u", "--user", "-g", "--group"})
 _NON_PROGRAM_WORD_PATTERN: Final = re.compile(r"-.*|\w+=.*|[\d,-]+", re.DOTALL)
-_CONTAINER_FLAGS: Final = re.compile(
+_VALUELESS_DOCKER_FLAG_PATTERN: Final = re.compile(
     r"-[ditP]+|--(?:rm|init|detach|interactive|tty|privileged|read-only|replace)|.*=.*"
 )
 """The pattern of the options of `docker run` that are not followed by a separate value."""
 
 
-def recognise_command(words: Sequence[str]) -> str | None:
+def detect_single_instance_program(words: Sequence[str]) -> str | None:
     """Return the name of the database, queue or scheduler that a command runs, or None if it is unknown.
 
     Shells and wrappers are seen through.
@@ -81,16 +81,18 @@ def recognise_command(words: Sequence[str]) -> str | None:
     rest, wrapper = iter(words), ""
     for word in rest:
         program = PurePath(word).name.lower().removesuffix(".sh")
-        if program in _WRAPPERS_WITH_USER or (word in _USER_OPTIONS and not wrapper.startswith("python")):
+        if program in _WRAPPERS_WITH_USER_ARGUMENT or (
+            word in _USER_AND_GROUP_OPTIONS and not wrapper.startswith("python")
+        ):
             next(rest, None)
-        elif _WRAPPER_PATTERN.fullmatch(program):
+        elif _COMMAND_WRAPPER_PATTERN.fullmatch(program):
             wrapper = program
         elif not _NON_PROGRAM_WORD_PATTERN.fullmatch(word):
-            return _recognise_program(program, list(rest))
+            return _identify_product(program, list(rest))
     return None
 
 
-def recognise_image(image: str) -> str | None:
+def detect_single_instance_image(image: str) -> str | None:
     """Return the name of the database or queue in a container image, or None if it is unknown.
 
     An example of an image is `docker.io/bitnami/redis:7`.
@@ -98,26 +100,26 @@ def recognise_image(image: str) -> str | None:
     return _PRODUCT_BY_IMAGE.get(image.partition("@")[0].rpartition("/")[2].partition(":")[0].lower())
 
 
-def describe_successor_risk(agent: AgentSpec) -> tuple[str, str] | None:
+def describe_second_process_risk(agent: AgentSpec) -> tuple[str, str] | None:
     """Return a warning and a remedy if an agent's database or queue might by default be started twice.
 
     That happens if a well-known program may get a successor that nobody has asked for.
     """
     if agent.executable is None or agent.recycling.max_surge is not None or not compute_max_surge(agent):
         return None
-    if (known := recognise_command([agent.executable, *shlex.split(agent.arguments)])) is None:
+    if (known := detect_single_instance_program([agent.executable, *shlex.split(agent.arguments)])) is None:
         return None
     risk = f"{agent.agent_type} runs {known}, and a change or a rolling restart may start a second process on its data"
     return risk, f"add {'neverRunTwice: true' if agent.process_count <= 1 else 'maxSurge: 0'}"
 
 
-def _recognise_program(program: str, arguments: list[str]) -> str | None:
+def _identify_product(program: str, arguments: list[str]) -> str | None:
     if program in _SHELLS:
         at = next((at for at, word in enumerate(arguments, 1) if re.fullmatch("-[a-z]*c", word)), None)
-        commands = [arguments] if at is None else _split_script(" ".join(arguments[at : at + 1]))
-        return next(filter(None, map(recognise_command, commands)), None)
+        commands = [arguments] if at is None else _split_shell_script(" ".join(arguments[at : at + 1]))
+        return next(filter(None, map(detect_single_instance_program, commands)), None)
     if program in {"docker", "podman"} and "run" in arguments:
-        return recognise_image(_find_image(arguments[arguments.index("run") + 1 :]))
+        return detect_single_instance_image(_find_docker_image(arguments[arguments.index("run") + 1 :]))
     if program == "java":
         return next(filter(None, map(_PRODUCT_BY_JAVA_CLASS.get, arguments)), None)
     if program == "celery":
@@ -128,7 +130,7 @@ def _recognise_program(program: str, arguments: list[str]) -> str | None:
     return _PRODUCT_BY_PROGRAM.get(program)
 
 
-def _split_script(script: str) -> Iterator[list[str]]:
+def _split_shell_script(script: str) -> Iterator[list[str]]:
     """Split a shell script into its simple commands, and yield each as a list of words."""
     lexer = shlex.shlex(script.replace("\\\n", "").replace("\n", "\n;"), posix=True, punctuation_chars=";&|()")
     lexer.whitespace_split = True
@@ -142,11 +144,11 @@ def _split_script(script: str) -> Iterator[list[str]]:
             yield list(command)
 
 
-def _find_image(arguments: Sequence[str]) -> str:
+def _find_docker_image(arguments: Sequence[str]) -> str:
     rest = iter(arguments)
     for word in rest:
         if not word.startswith("-"):
             return word
-        if not _CONTAINER_FLAGS.fullmatch(word):
+        if not _VALUELESS_DOCKER_FLAG_PATTERN.fullmatch(word):
             next(rest, None)
     return ""

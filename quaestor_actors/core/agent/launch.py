@@ -67,17 +67,17 @@ class LaunchSpec:
         for each in fields(self):
             value = getattr(self, each.name)
             if each.compare and value != each.default:
-                is_named = each.default is not MISSING and each.name not in _DIGESTED_WITHOUT_NAME
+                is_named = each.default is not MISSING and each.name not in _FIELDS_HASHED_BY_VALUE_ONLY
                 digested.append((each.name, value) if is_named else value)
         return hashlib.sha256(repr(digested).encode()).hexdigest()[:32]
 
 
-_DIGESTED_WITHOUT_NAME: Final = frozenset({"release", "token"})
+_FIELDS_HASHED_BY_VALUE_ONLY: Final = frozenset({"release", "token"})
 
 JOB_FINGERPRINT_PREFIX: Final = "job "
 """The prefix of the launch fingerprint of a job's member."""
 
-LAUNCH_FIELDS: Final = frozenset(
+LAUNCH_SPEC_FIELD_NAMES: Final = frozenset(
     name for name, key in AgentKeys.find_keys_by_field(AgentSpec).items() if key.effect is ChangeEffect.REPLACE
 ) | {"agent_type", "release", "links", "is_program_found"}
 """The names of the `AgentSpec` fields that determine how a member's process is started.
@@ -85,7 +85,7 @@ LAUNCH_FIELDS: Final = frozenset(
 They are the fields of keys, and those that the loader adds.
 """
 
-_PER_AGENT_FIELDS: Final = LAUNCH_FIELDS - {"ports"}
+_FIELDS_SHARED_BY_ALL_MEMBERS: Final = LAUNCH_SPEC_FIELD_NAMES - {"ports"}
 
 
 def build_launch_spec(agent: AgentSpec, number: int) -> LaunchSpec:
@@ -93,7 +93,7 @@ def build_launch_spec(agent: AgentSpec, number: int) -> LaunchSpec:
     return LaunchSpec(
         port=agent.ports[number - 1] if agent.ports else None,
         token=agent.token(number),
-        **{name: getattr(agent, name) for name in _PER_AGENT_FIELDS},
+        **{name: getattr(agent, name) for name in _FIELDS_SHARED_BY_ALL_MEMBERS},
     )
 
 
@@ -105,7 +105,7 @@ def has_uniform_launch_spec(agent: AgentSpec) -> bool:
     return not agent.ports and not agent.tokens
 
 
-def compute_fingerprints(agent: AgentSpec) -> dict[str, str]:
+def compute_launch_fingerprints(agent: AgentSpec) -> dict[str, str]:
     """Return the hash of the launch settings of each of an agent's members on this host."""
     if agent.job is not None:
         # A run continues as it has begun, and the next one has the changes. Only another fencing token ends it.

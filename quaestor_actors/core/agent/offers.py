@@ -19,7 +19,7 @@ MIN_OFFER_TIMEOUT_S = 10.0
 It covers the restart of a balancer, the loss of a host, and an election in etcd.
 """
 
-OBJECTION_DISPLAY_DELAY_S = 1.0
+NOT_OFFERED_DISPLAY_DELAY_S = 1.0
 """The seconds for which the balancers must withhold a new process before users are shown why.
 
 Each new process is withheld for a moment.
@@ -27,12 +27,12 @@ Each new process is withheld for a moment.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OfferAnswer:
+class BalancerOfferAnswer:
     """The balancers' answer to whether they offer a new process to clients."""
 
     member_id: str
     incarnation: int
-    objection: str
+    not_offered_reason: str
     """The reason why the balancers do not offer the process to clients, or an empty string if they do.
 
     It counts as offered if clients find it wherever they find the processes that it replaces.
@@ -40,12 +40,12 @@ class OfferAnswer:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OfferObjection:
+class NotOfferedStatus:
     """The reason why the balancers do not offer a new process yet, and since when they have not."""
 
     incarnation: int
     since: float
-    visible_text: str = ""
+    displayed_reason: str = ""
     """The latest reason why the process is not offered, as it is shown to users.
 
     It is empty until the process has been withheld for long enough.
@@ -60,13 +60,17 @@ class PendingOffers:
     """The members whose current or next process the balancers have yet to offer to clients."""
     processes_to_query: tuple[str, ...] = ()
     """The ids of the members and successors about which the supervisor must query the balancers now."""
-    objections: Mapping[str, OfferObjection] = field(default_factory=lambda: MappingProxyType({}))
+    objections: Mapping[str, NotOfferedStatus] = field(default_factory=lambda: MappingProxyType({}))
     """The reason why each queried process is not offered to clients yet, by the process's id."""
 
 
 def has_separate_location(successor: SupervisedMember, member: SupervisedMember) -> bool:
     """Return whether a successor and its member both serve, on different ports."""
-    serve = successor.state is member.state is MemberState.SERVING and successor.wanted and not successor.foreign
+    serve = (
+        successor.state is member.state is MemberState.SERVING
+        and successor.should_run
+        and not successor.has_foreign_process
+    )
     return serve and successor.port not in {None, member.port}
 
 
@@ -75,21 +79,21 @@ def can_be_offered(member: SupervisedMember | None, fingerprint: str | None) -> 
 
     It must get there without an operator's help.
     """
-    if member is None or not member.wanted or member.state in TERMINAL_STATES or member.drained is not None:
+    if member is None or not member.should_run or member.state in TERMINAL_STATES or member.drained is not None:
         return False
-    is_current = member.foreign or member.fingerprint == fingerprint
+    is_current = member.has_foreign_process or member.fingerprint == fingerprint
     return member.state is not MemberState.SERVING or (is_current and member.port is not None)
 
 
-def record_answer(offers: PendingOffers, answer: OfferAnswer, now: float) -> PendingOffers:
+def record_balancer_answer(offers: PendingOffers, answer: BalancerOfferAnswer, now: float) -> PendingOffers:
     """Return the pending offers updated with the balancers' answer about one process."""
     name = answer.member_id
-    if not answer.objection:
+    if not answer.not_offered_reason:
         return replace(offers, unconfirmed_members=offers.unconfirmed_members - {name})
     known = offers.objections.get(name)
     since = known.since if known is not None and known.incarnation == answer.incarnation else now
-    visible_text = answer.objection if now >= since + OBJECTION_DISPLAY_DELAY_S else ""
-    objection = OfferObjection(incarnation=answer.incarnation, since=since, visible_text=visible_text)
+    visible_text = answer.not_offered_reason if now >= since + NOT_OFFERED_DISPLAY_DELAY_S else ""
+    objection = NotOfferedStatus(incarnation=answer.incarnation, since=since, displayed_reason=visible_text)
     return replace(offers, objections=MappingProxyType({**offers.objections, name: objection}))
 
 
@@ -101,8 +105,10 @@ def set_processes_to_query(offers: PendingOffers, processes_to_query: tuple[str,
     return replace(offers, processes_to_query=processes_to_query, objections=MappingProxyType(objections))
 
 
-def list_visible_objections(offers: PendingOffers) -> dict[str, str]:
+def list_not_offered_reasons(offers: PendingOffers) -> dict[str, str]:
     """Return why each member's new process is not offered, if that has lasted long enough to show."""
     return {
-        strip_successor_suffix(name): each.visible_text for name, each in offers.objections.items() if each.visible_text
+        strip_successor_suffix(name): each.displayed_reason
+        for name, each in offers.objections.items()
+        if each.displayed_reason
     }

@@ -17,80 +17,88 @@ from quaestor_actors.core.agent.trial import Trial, TrialStage
 from quaestor_actors.core.member.state import LIVE_STATES, MemberRules, SupervisedMember
 from quaestor_actors.core.states import MemberState
 
-DEFAULT_MAX_RUN_S = MemberRules().max_run_s
+DEFAULT_ONE_OFF_TIMEOUT_S = MemberRules().max_run_s
 
 
-def find_due_runs(change: Trial, members: Mapping[str, SupervisedMember]) -> list[str]:
+def list_members_due_to_run(change: Trial, members: Mapping[str, SupervisedMember]) -> list[str]:
     """Return the members of a one-off step that must start their run for a change now.
 
     A run of another specification has to end first.
     """
-    if not change.is_open:
+    if not change.is_in_progress:
         return []
     return [
         name
-        for name, goal in change.goal_fingerprints.items()
-        if name not in change.switched_at and _can_begin_run(members.get(name), goal)
+        for name, goal in change.target_fingerprints.items()
+        if name not in change.switch_time_by_member and _can_begin_run(members.get(name), goal)
     ]
 
 
 def _can_begin_run(member: SupervisedMember | None, goal: str) -> bool:
-    return member is None or member.state not in LIVE_STATES or (member.wanted and member.fingerprint == goal)
+    return member is None or member.state not in LIVE_STATES or (member.should_run and member.fingerprint == goal)
 
 
-def has_time_limit(change: Trial, members: Mapping[str, SupervisedMember], *, had_time_limit: bool) -> bool:
+def is_run_time_limited(change: Trial, members: Mapping[str, SupervisedMember], *, had_time_limit: bool) -> bool:
     """Return whether `maxRunSeconds` currently applies to the runs of a one-off step.
 
     Runs keep the limit when their change is given up, because the next change waits for them.
     """
-    is_awaited = change.is_open and not change.is_proven
+    is_awaited = change.is_in_progress and not change.is_proven
     return is_awaited or (had_time_limit and any(each.state in LIVE_STATES for each in members.values()))
 
 
 def list_run_deadlines(members: Mapping[str, SupervisedMember], limit_s: float) -> dict[str, float]:
     """Return the time at which each running member of a one-off step exceeds its time limit."""
-    return {name: each.since + limit_s for name, each in members.items() if each.wanted and each.state in LIVE_STATES}
+    return {
+        name: each.since + limit_s for name, each in members.items() if each.should_run and each.state in LIVE_STATES
+    }
 
 
-def describe_overdue(limit_s: float) -> str:
+def describe_run_timeout(limit_s: float) -> str:
     """Return the reason that is shown when a run is stopped for exceeding `maxRunSeconds`."""
     return f"took longer than maxRunSeconds ({limit_s:g} s)"
 
 
-def judge_runs(change: Trial, members: Mapping[str, SupervisedMember]) -> Trial:
+def update_trial_from_runs(change: Trial, members: Mapping[str, SupervisedMember]) -> Trial:
     """Return the trial marked as proven or failed, if the one-off step's runs have succeeded or failed."""
     if change.previous_fingerprints is None:
         return (
-            change if change.is_proven else replace(change, is_proven=have_completed(change.goal_fingerprints, members))
+            change
+            if change.is_proven
+            else replace(change, is_proven=have_all_members_completed(change.target_fingerprints, members))
         )
-    for name, since in () if change.is_proven or change.stop_reason else change.switched_at.items():
+    for name, since in () if change.is_proven or change.stop_reason else change.switch_time_by_member.items():
         member = members.get(name)
         if member is None or member.completed or member.state in LIVE_STATES:
             continue
-        if failure := trial.find_failure(member, since) or ("" if member.wanted else member.reason):
+        if failure := trial.find_process_failure(member, since) or ("" if member.should_run else member.reason):
             return trial.fail_trial(change, name, failure)
     if (
-        change.is_open
-        and change.goal_fingerprints.keys() <= change.switched_at.keys()
-        and have_completed(change.goal_fingerprints, members)
+        change.is_in_progress
+        and change.target_fingerprints.keys() <= change.switch_time_by_member.keys()
+        and have_all_members_completed(change.target_fingerprints, members)
     ):
-        return replace(change, is_proven=True, unproven_since=MappingProxyType({}))
+        return replace(change, is_proven=True, unproven_switch_times=MappingProxyType({}))
     return change
 
 
-def have_completed(names: Mapping[str, str], members: Mapping[str, SupervisedMember]) -> bool:
+def have_all_members_completed(names: Mapping[str, str], members: Mapping[str, SupervisedMember]) -> bool:
     """Return whether all of the named members have exited successfully."""
     return all(name in members and members[name].completed for name in names)
 
 
-def find_finished_stage(change: Trial) -> TrialStage:
+def find_finished_trial_stage(change: Trial) -> TrialStage:
     """Return the last stage of a configuration's trial that this one-off step has finished."""
     return change.stage if change.is_proven or not change.change_number else TrialStage.WAIT
 
 
 def has_failed_with_other_spec(member: SupervisedMember, fingerprint: str) -> bool:
     """Return whether a member's last run has failed, with launch settings other than `fingerprint`."""
-    has_failed = member.state not in LIVE_STATES and not member.completed and (member.failures or not member.wanted)
+    has_failed = (
+        member.state not in LIVE_STATES
+        and not member.completed
+        and (member.consecutive_failures or not member.should_run)
+    )
     return bool(has_failed) and member.fingerprint not in {"", fingerprint}
 
 
@@ -100,5 +108,5 @@ def restore_completed_state(member: SupervisedMember, now: float) -> SupervisedM
     Other agents still depend on its having completed.
     """
     reason = f"had completed before a change in which it failed: {member.cause or member.reason}"
-    done = replace(member, state=MemberState.STOPPED, reason=reason, since=now, deadline=None, wanted=False)
-    return replace(done, completed=True, failures=0, failing_since=None, failed_starts=0)
+    done = replace(member, state=MemberState.STOPPED, reason=reason, since=now, deadline=None, should_run=False)
+    return replace(done, completed=True, consecutive_failures=0, failing_since=None, failed_starts=0)

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from quaestor_actors.core.member.state import SupervisedMember, strip_successor_suffix
 
 
-def find_port_blocked_members(
+def find_members_with_occupied_port(
     ports: Mapping[str, int], all_processes: Sequence[SupervisedMember], previous_ports: Mapping[str, int]
 ) -> frozenset[str]:
     """Return the members whose configured port another member still has, or will start with.
@@ -21,5 +21,5 @@ def find_port_blocked_members(
     holders = [
         (each.port, strip_successor_suffix(each.member_id)) for each in all_processes if each.process is not None
     ]
-    holders += [(previous_ports.get(each.member_id), each.member_id) for each in all_processes if each.wanted]
+    holders += [(previous_ports.get(each.member_id), each.member_id) for each in all_processes if each.should_run]
     return frozenset(owners[port] for port, name in holders if port in owners and owners[port] != name)

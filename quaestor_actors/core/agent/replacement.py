@@ -18,7 +18,7 @@ from quaestor_actors.core.states import AgentPhase, MemberState
 _STATES_USING_START_SLOT = frozenset({MemberState.PENDING, MemberState.STARTING})
 
 
-def predict_immediate_starts(
+def predict_immediate_restarts(
     group: AgentState, exits: Mapping[str, ProcessExited], now: float, rules: MemberRules
 ) -> tuple[SpawnProcess, ...]:
     """Return the process starts that are certain to follow the given process exits.
@@ -54,7 +54,7 @@ def _are_within_restart_limits(group: AgentState, count: int, now: float, rules:
     """Return whether `count` more restarts fit the intensity and the limit on concurrent starts."""
     if (
         rules.intensity is not None
-        and len(rules.intensity.filter_recent(group.restart_times, now)) + count > rules.intensity.limit
+        and len(rules.intensity.filter_recent_restarts(group.restart_times, now)) + count > rules.intensity.limit
     ):
         return False
     if not rules.has_health_check or rules.start_concurrency is None:
@@ -75,7 +75,7 @@ def _will_restart_immediately(
         or member.state is not MemberState.SERVING
     ):
         return False
-    if not member.wanted or member.planned or member.foreign or member.process is None:
+    if not member.should_run or member.is_restart_planned or member.has_foreign_process or member.process is None:
         return False
     if (
         exit_.incarnation != member.incarnation
@@ -86,4 +86,4 @@ def _will_restart_immediately(
     if rules.restart is not RestartType.PERMANENT and (rules.restart is RestartType.TEMPORARY or exit_.is_normal):
         return False
     is_stable = now >= member.since + rules.backoff.stable_s
-    return rules.backoff.compute_delay_s(1 if is_stable else member.failures + 1) == 0.0
+    return rules.backoff.compute_delay_s(1 if is_stable else member.consecutive_failures + 1) == 0.0

@@ -53,7 +53,7 @@ def classify_restart(before: SupervisedMember, after: SupervisedMember) -> Resta
     # Only a successor that takes over serves already.
     is_successor = has_new_one and after.state in HEALTHY_STATES
     match before.state:
-        case _ if before.planned or is_successor:
+        case _ if before.is_restart_planned or is_successor:
             return RestartKind.REPLACED
         case MemberState.STARTING:
             return RestartKind.START_FAILED

@@ -16,7 +16,7 @@ from types import MappingProxyType
 from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, SupervisedMember
 from quaestor_actors.core.states import MemberState
 
-CHANGED_REASON = "its configuration changed"
+CONFIGURATION_CHANGED_REASON = "its configuration changed"
 MANUAL_RESTART_REASON = "restarted by hand, one after the other"
 UNAVAILABLE_STATES = frozenset(MemberState) - HEALTHY_STATES - {MemberState.STOPPED}
 """The states in which a member counts towards `max_unavailable`.
@@ -25,11 +25,11 @@ A member that an operator has stopped or drained does not count.
 """
 NO_TRAFFIC_STATES = frozenset({MemberState.STARTING, MemberState.DRAINED, MemberState.DEGRADED})
 """The states in which a member gets no requests, so that clients lose nothing if it is stopped."""
-SERVED_STATES = HEALTHY_STATES | {MemberState.DEGRADED, MemberState.DRAINING}
+SUCCESSFULLY_STARTED_STATES = HEALTHY_STATES | {MemberState.DEGRADED, MemberState.DRAINING}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ReplacementChoice:
+class MembersToReplace:
     """The members that are chosen for replacement now, grouped by how they are replaced."""
 
     stop_first_members: Mapping[str, str]
@@ -39,7 +39,7 @@ class ReplacementChoice:
 
     Each comes with the reason.
     """
-    idle_watch_members: Sequence[str]
+    members_to_watch_for_idleness: Sequence[str]
     """The members that are due for recycling, and must be watched until they become idle."""
 
 
@@ -53,7 +53,7 @@ def choose_replacements(
     max_surge: int = 0,
     members_with_successor: AbstractSet[str] = frozenset(),
     unconfirmed_members: AbstractSet[str] = frozenset(),
-) -> ReplacementChoice:
+) -> MembersToReplace:
     """Choose the members to replace now, within the limits of `max_unavailable` and `max_surge`.
 
     A member that does not serve yet, or serves badly, is replaced at once if its specification has changed or an
@@ -106,10 +106,10 @@ def choose_replacements(
         if member.state in HEALTHY_STATES and member.due and not member.idle_watched
     ]
     idle_watch_members = [name for name in due if slots > 0 and name not in stop_first_members]
-    return ReplacementChoice(
+    return MembersToReplace(
         stop_first_members=stop_first_members,
         successor_first_members=successor_first_members,
-        idle_watch_members=idle_watch_members,
+        members_to_watch_for_idleness=idle_watch_members,
     )
 
 
@@ -128,11 +128,11 @@ def _find_replacement_reason(
     if member.member_id not in configured_members:
         # It has to stop, which a new supervisor may not have begun yet.
         return None
-    return CHANGED_REASON if _is_outdated(member, configured_members) else by_hand.get(member.member_id)
+    return CONFIGURATION_CHANGED_REASON if _is_outdated(member, configured_members) else by_hand.get(member.member_id)
 
 
 def _is_outdated(member: SupervisedMember, configured_members: Mapping[str, str]) -> bool:
-    has_own_process = member.process is not None and not member.foreign
+    has_own_process = member.process is not None and not member.has_foreign_process
     return has_own_process and member.fingerprint != configured_members.get(member.member_id, "")
 
 
@@ -201,12 +201,12 @@ def advance_rollout(
     restarting_members: dict[str, int] = {}
     for name, before in rollout.restarting_members.items():
         member = members.get(name)
-        if member is None or (member.incarnation == before and not member.wanted):
+        if member is None or (member.incarnation == before and not member.should_run):
             continue
         awaits_offer = member.state in HEALTHY_STATES and name in unconfirmed_members
         if member.incarnation == before or member.state is MemberState.STARTING or awaits_offer:
             restarting_members[name] = before
-        elif member.state not in SERVED_STATES and not member.completed:
+        elif member.state not in SUCCESSFULLY_STARTED_STATES and not member.completed:
             return abort_rollout(
                 replace(rollout, remaining_members=remaining_members),
                 f"{name} did not serve after its restart: {member.reason}",
@@ -216,7 +216,7 @@ def advance_rollout(
     )
 
 
-def abort_if_stuck(rollout: Rollout, failed_members: Sequence[str], max_unavailable: int) -> Rollout:
+def abort_rollout_if_stuck(rollout: Rollout, failed_members: Sequence[str], max_unavailable: int) -> Rollout:
     """Abort a rolling restart if its failed members have used up `max_unavailable`."""
     if not rollout.remaining_members or rollout.restarting_members or len(failed_members) < max_unavailable:
         return rollout

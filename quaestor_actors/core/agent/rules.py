@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from quaestor_actors.core.agent.offers import MIN_OFFER_TIMEOUT_S
-from quaestor_actors.core.agent.one_off import DEFAULT_MAX_RUN_S
-from quaestor_actors.core.etcd.agent import has_other_members
+from quaestor_actors.core.agent.one_off import DEFAULT_ONE_OFF_TIMEOUT_S
+from quaestor_actors.core.etcd.agent import is_multi_host_etcd
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.member.state import MemberRules
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.restart import RestartType
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec
 
-STARTS_PER_CPU = 4
+CONCURRENT_STARTS_PER_CPU = 4
 """The number of members that may start at the same time, per CPU.
 
 Starting members share the CPUs, so with more of them all would miss their deadlines.
@@ -29,7 +29,7 @@ def build_member_rules(agent: AgentSpec, cluster: ClusterSpec, *, cpu_count: int
         # Only gRPC services report how many requests they work on.
         drain_s=stop.drain_s if probe.kind is ProbeKind.GRPC and agent.service_names else 0.0,
         startup_retries=cluster.startup_retries,
-        waits_for_hosts=has_other_members(agent),
+        needs_other_hosts_to_serve=is_multi_host_etcd(agent),
         has_health_check=probe.kind is not ProbeKind.NONE,
         probe_interval_s=cluster.heartbeat_interval_s if probe.interval_s is None else probe.interval_s,
         failure_threshold=probe.failure_threshold,
@@ -39,28 +39,28 @@ def build_member_rules(agent: AgentSpec, cluster: ClusterSpec, *, cpu_count: int
         restart=restart.type,
         backoff=restart.backoff,
         recycling_interval_s=agent.recycling.interval_s,
-        recycling_bytes=agent.recycling.memory_bytes,
+        recycling_memory_bytes=agent.recycling.memory_bytes,
         strategy=restart.strategy,
         intensity=restart.intensity,
         auto_shutdown=restart.auto_shutdown,
         essential=agent.essential,
-        start_concurrency=agent.start_concurrency or STARTS_PER_CPU * cpu_count,
+        start_concurrency=agent.start_concurrency or CONCURRENT_STARTS_PER_CPU * cpu_count,
         needs_start_slot=agent.start_concurrency is None and probe.kind is not ProbeKind.NONE,
         max_unavailable=agent.recycling.max_unavailable,
         max_surge=compute_max_surge(agent),
-        settle_s=agent.recycling.settle_s,
-        offer_limit_s=max(agent.startup_deadline_s, MIN_OFFER_TIMEOUT_S) if is_offered else None,
+        settle_time_s=agent.recycling.settle_s,
+        balancer_offer_timeout_s=max(agent.startup_deadline_s, MIN_OFFER_TIMEOUT_S) if is_offered else None,
         is_job=agent.job is not None,
-        max_run_s=agent.max_run_s or DEFAULT_MAX_RUN_S,
+        max_run_s=agent.max_run_s or DEFAULT_ONE_OFF_TIMEOUT_S,
     )
 
 
 def compute_max_surge(agent: AgentSpec) -> int:
     """Return how many members of an agent may have a successor at the same time."""
-    return 0 if explain_no_successor(agent) else agent.recycling.max_surge or agent.recycling.max_unavailable
+    return 0 if explain_why_no_successors(agent) else agent.recycling.max_surge or agent.recycling.max_unavailable
 
 
-def explain_no_successor(agent: AgentSpec) -> str:
+def explain_why_no_successors(agent: AgentSpec) -> str:
     """Return why an agent's members must stop before they are replaced, or "" if they get successors.
 
     Two processes at the same time may do harm: floating members run once in all hosts together, a store has its data

@@ -14,7 +14,7 @@ from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.member.state import strip_successor_suffix
 from quaestor_actors.core.states import AgentPhase, MemberState
 
-MAX_SLOT_HOLD_S = 5.0
+MAX_START_SLOT_HOLD_S = 5.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,7 +34,7 @@ class StartSlots:
 
 def count_free_slots(slots: StartSlots, now: float) -> int:
     """Return how many members may start now."""
-    return max(0, slots.capacity - len(_list_held_slot_times(slots, now)))
+    return max(0, slots.capacity - len(_list_recent_start_times(slots, now)))
 
 
 def list_start_times(group: AgentState) -> tuple[float, ...]:
@@ -46,13 +46,13 @@ def is_waiting_for_slot(group: AgentState) -> bool:
     """Return whether a member of an agent would start if it had a start slot."""
     return group.phase is AgentPhase.RUNNING and any(
         member.state is MemberState.PENDING
-        and member.wanted
+        and member.should_run
         and strip_successor_suffix(member.member_id) not in group.held_members
         for member in group.all_processes
     )
 
 
-def record_agent_starts(
+def record_starting_members(
     slots: StartSlots, agent: str, start_times: tuple[float, ...], *, has_waiting_members: bool
 ) -> StartSlots:
     """Return the start slots, updated with the starting and waiting members of one agent.
@@ -72,7 +72,7 @@ def record_agent_starts(
     return slots
 
 
-def select_next_agents(slots: StartSlots, now: float) -> tuple[tuple[str, ...], float]:
+def select_agents_to_start(slots: StartSlots, now: float) -> tuple[tuple[str, ...], float]:
     """Return the agents that may start members next, and the time from which they may.
 
     The caller asks again after any change.
@@ -81,10 +81,13 @@ def select_next_agents(slots: StartSlots, now: float) -> tuple[tuple[str, ...], 
         return (), now
     if count := count_free_slots(slots, now):
         return slots.waiting_agents[:count], now
-    return slots.waiting_agents[:1], min(_list_held_slot_times(slots, now)) + MAX_SLOT_HOLD_S
+    return slots.waiting_agents[:1], min(_list_recent_start_times(slots, now)) + MAX_START_SLOT_HOLD_S
 
 
-def _list_held_slot_times(slots: StartSlots, now: float) -> list[float]:
+def _list_recent_start_times(slots: StartSlots, now: float) -> list[float]:
     return [
-        began for start_times in slots.start_times.values() for began in start_times if began > now - MAX_SLOT_HOLD_S
+        began
+        for start_times in slots.start_times.values()
+        for began in start_times
+        if began > now - MAX_START_SLOT_HOLD_S
     ]

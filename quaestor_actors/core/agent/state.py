@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from types import MappingProxyType
 
 from quaestor_actors.core.agent.failing_calls import CallCountSnapshot, CallMonitorState
-from quaestor_actors.core.agent.offers import OfferAnswer, PendingOffers
+from quaestor_actors.core.agent.offers import BalancerOfferAnswer, PendingOffers
 from quaestor_actors.core.agent.rolling import MANUAL_RESTART_REASON, Rollout
 from quaestor_actors.core.agent.trial import Trial, TrialStage
 from quaestor_actors.core.member.state import Fact, SupervisedMember, strip_successor_suffix
@@ -27,7 +27,7 @@ class AgentState:
     phase: AgentPhase = AgentPhase.WAITING
     reason: str = ""
     """A readable explanation of why the agent is in its current phase."""
-    is_gate_open: bool = True
+    can_start_members: bool = True
     """Whether members may start: the agent's dependencies have been met since its start."""
     retired_incarnations: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
     """The last incarnation of each removed member. A member that comes back continues from that number."""
@@ -52,15 +52,15 @@ class AgentState:
     """The fixed port of each member in the newest specification."""
     previous_ports: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
     """The fixed port of each member in the last good specification, during a trial."""
-    offers: PendingOffers = field(default_factory=PendingOffers)
+    pending_offers: PendingOffers = field(default_factory=PendingOffers)
     """The new processes that the balancers do not offer yet."""
-    call_watch: CallMonitorState = field(default_factory=CallMonitorState)
+    call_monitor: CallMonitorState = field(default_factory=CallMonitorState)
     """The results of the calls to the old and the new version during the last change."""
-    must_stop_first: bool = False
+    must_stop_before_start: bool = False
     """Whether old processes must end before new ones start, because a port is not free until then."""
     has_completed: bool = False
     """Whether all members of a one-off step have completed once since the cluster's start."""
-    has_time_limit: bool = False
+    has_blocked_change: bool = False
     """Whether the current run of a one-off step has blocked a configuration change."""
     settles_at: float | None = None
     """The time at which the trial must be evaluated again, or None if only events can change it."""
@@ -92,8 +92,8 @@ class AgentState:
 class StartAll:
     """Start the agent."""
 
-    is_gate_open: bool = True
-    """Whether members may start at once; if not, they wait for `GateOpened`."""
+    can_start_members: bool = True
+    """Whether members may start at once; if not, they wait for `MemberStartsAllowed`."""
     is_fresh_launch: bool = True
     """Whether the cluster was just launched, so that members that were stopped or given up start again.
 
@@ -102,12 +102,12 @@ class StartAll:
 
 
 @dataclass(frozen=True, slots=True)
-class GateOpened:
+class MemberStartsAllowed:
     """The event that an agent's dependencies are met, so its members may start."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class GateClosed:
+class MemberStartsBlocked:
     """The event that no member of an agent may start for now.
 
     Members that already run keep running, and are not replaced.
@@ -152,7 +152,7 @@ class MembersReconfigured:
     The mapping is empty for a new agent.
     """
     stage: TrialStage = TrialStage.REPLACE
-    released_members: frozenset[str] = frozenset()
+    early_stopped_members: frozenset[str] = frozenset()
     """The members that had to stop early, because other members need their ports or their data."""
     stop_reason: str = ""
     """The reason why the configuration change has stopped, or "" if it has not."""
@@ -162,7 +162,7 @@ class MembersReconfigured:
     """The fixed port of each member in the last good specification."""
     max_members: int | None = None
     """The maximum number of members that get the new specification, or None for all members."""
-    has_new_check: bool = False
+    has_new_health_check: bool = False
     """Whether the new specification changes the members' health check."""
 
     @property
@@ -170,13 +170,13 @@ class MembersReconfigured:
         """The initial trial of the new specification, before any member runs with it."""
         return Trial(
             change_number=self.change_number,
-            goal_fingerprints=self.configured_fingerprints,
+            target_fingerprints=self.configured_fingerprints,
             previous_fingerprints=self.previous_fingerprints,
             stage=self.stage,
-            released_members=self.released_members,
+            early_stopped_members=self.early_stopped_members,
             stop_reason=self.stop_reason,
             max_members=self.max_members,
-            has_new_check=self.has_new_check,
+            has_new_health_check=self.has_new_health_check,
         )
 
 
@@ -208,7 +208,7 @@ class RestartRolling:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RunDue:
+class JobRunDue:
     """The event that a job's next run is due.
 
     Nothing else starts the member of a job.
@@ -218,22 +218,22 @@ class RunDue:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OffersAnswered:
+class OfferAnswersReceived:
     """The event that the balancers have reported whether they offer an agent's new processes.
 
     The processes are those of `PendingOffers.processes_to_query`.
     """
 
-    answers: tuple[OfferAnswer, ...]
+    answers: tuple[BalancerOfferAnswer, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CallsCounted:
+class CallCountsReceived:
     """The event that the balancers have reported their counts of call results."""
 
     change_number: int
     """The number of the change for which the call counts were requested."""
-    poll: CallCountSnapshot
+    call_counts: CallCountSnapshot
 
 
 @dataclass(frozen=True, slots=True)
@@ -243,16 +243,16 @@ class DeadlinesDue:
 
 Event = (
     StartAll
-    | GateOpened
-    | GateClosed
+    | MemberStartsAllowed
+    | MemberStartsBlocked
     | StopAll
     | ReplaceAll
     | MembersReconfigured
     | MemberFactReported
     | RestartMember
     | RestartRolling
-    | RunDue
-    | OffersAnswered
-    | CallsCounted
+    | JobRunDue
+    | OfferAnswersReceived
+    | CallCountsReceived
     | DeadlinesDue
 )

@@ -31,7 +31,7 @@ class SuccessorVerdict:
     reason: str = ""
 
 
-def judge_successor(
+def decide_successor_outcome(
     successor: SupervisedMember, member: SupervisedMember, change: Trial, *, goal: str, is_manual_restart: bool
 ) -> SuccessorVerdict:
     """Decide whether a successor waits, replaces the old process, is not needed, or has failed.
@@ -43,16 +43,16 @@ def judge_successor(
         goal: the fingerprint that the successor has to have.
         is_manual_restart: whether an operator restarts the member.
     """
-    if not member.wanted:
+    if not member.should_run:
         return SuccessorVerdict(outcome=SuccessorOutcome.NOT_NEEDED, reason="the member stops")
     if successor.fingerprint not in {"", goal} or (member.fingerprint == goal and not is_manual_restart):
         return SuccessorVerdict(outcome=SuccessorOutcome.NOT_NEEDED, reason="the configuration changed again")
     is_on_trial = (
-        change.is_open
+        change.is_in_progress
         and not is_manual_restart
         and strip_successor_suffix(successor.member_id) in change.list_pending_members()
     )
-    failure = trial.find_failure(successor)
+    failure = trial.find_process_failure(successor)
     if failure and (is_on_trial or is_manual_restart):
         return SuccessorVerdict(
             outcome=SuccessorOutcome.FAILED,
@@ -60,12 +60,12 @@ def judge_successor(
         )
     # Without a trial a successor that has failed is started again, as any member.
     if successor.state not in HEALTHY_STATES or (
-        member.state in LIVE_STATES and member.process is None and not member.foreign
+        member.state in LIVE_STATES and member.process is None and not member.has_foreign_process
     ):
         # If the member starts at this moment, the answer would reach the wrong process.
         return SuccessorVerdict(outcome=SuccessorOutcome.WAITS)
     may_take_over = not is_on_trial or (
-        change.is_proven and change.stage is TrialStage.REPLACE and not change.may_fail_more_calls
+        change.is_proven and change.stage is TrialStage.REPLACE and not change.seems_to_raise_error_rate
     )
     return SuccessorVerdict(outcome=SuccessorOutcome.TAKES_OVER if may_take_over else SuccessorOutcome.WAITS)
 

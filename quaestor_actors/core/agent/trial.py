@@ -35,7 +35,7 @@ class Trial:
 
     change_number: int = 0
     """The number of the configuration change, or 0 if there is none."""
-    goal_fingerprints: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
+    target_fingerprints: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
     """The fingerprint of each member in the new specification."""
     previous_fingerprints: Mapping[str, str] | None = None
     """The fingerprint of each member in the last good specification, which is empty for a new agent.
@@ -43,21 +43,21 @@ class Trial:
     None means that no rollback is possible, so all members change.
     """
     stage: TrialStage = TrialStage.REPLACE
-    released_members: frozenset[str] = frozenset()
+    early_stopped_members: frozenset[str] = frozenset()
     """The members that had to stop early, because other members need their ports or their data."""
     max_members: int | None = None
     """The maximum number of members that get the new specification, or None for all members."""
-    has_new_check: bool = False
+    has_new_health_check: bool = False
     """Whether the new specification changes the members' health check."""
-    switched_at: Mapping[str, float] = field(default_factory=lambda: MappingProxyType({}))
+    switch_time_by_member: Mapping[str, float] = field(default_factory=lambda: MappingProxyType({}))
     """The time at which each switched member got the new specification."""
-    unproven_since: Mapping[str, float] = field(default_factory=lambda: MappingProxyType({}))
+    unproven_switch_times: Mapping[str, float] = field(default_factory=lambda: MappingProxyType({}))
     """The switch times of the members that have not proven the new specification yet."""
-    previously_serving: frozenset[str] = frozenset()
+    previously_serving_members: frozenset[str] = frozenset()
     """The members whose old process was healthy and had to stop first. Their new process must serve, too."""
     is_proven: bool = False
     """Whether a member has served with the new specification for the settling time."""
-    may_fail_more_calls: bool = False
+    seems_to_raise_error_rate: bool = False
     """Whether a new process seems to have a higher call error rate than the old version.
 
     If so, the change waits (`core.agent.failing_calls`).
@@ -69,13 +69,17 @@ class Trial:
     def configured_fingerprints(self) -> Mapping[str, str]:
         """The members that have to run now, each with its fingerprint."""
         if self.previous_fingerprints is None:
-            return self.goal_fingerprints
-        kept = {name: old for name, old in self.previous_fingerprints.items() if name not in self.released_members}
-        now = kept | {name: self.goal_fingerprints[name] for name in self.switched_at if name in self.goal_fingerprints}
-        return MappingProxyType({name: now[name] for name in (*self.goal_fingerprints, *kept) if name in now})
+            return self.target_fingerprints
+        kept = {name: old for name, old in self.previous_fingerprints.items() if name not in self.early_stopped_members}
+        now = kept | {
+            name: self.target_fingerprints[name]
+            for name in self.switch_time_by_member
+            if name in self.target_fingerprints
+        }
+        return MappingProxyType({name: now[name] for name in (*self.target_fingerprints, *kept) if name in now})
 
     @property
-    def is_open(self) -> bool:
+    def is_in_progress(self) -> bool:
         """Whether the trial is in progress: members may get the new specification, and a failure stops it."""
         return self.previous_fingerprints is not None and self.stage > TrialStage.WAIT and not self.stop_reason
 
@@ -85,60 +89,74 @@ class Trial:
         return any(map(self.changes_member, self.previous_fingerprints or ()))
 
     @property
-    def compares_calls(self) -> bool:
+    def compares_error_rates(self) -> bool:
         """Whether the call error rate of the new processes is compared with that of an old version.
 
         For a new agent, the old version is among the removed members.
         """
-        return self.is_open and (self.replaces_processes or not self.previous_fingerprints)
+        return self.is_in_progress and (self.replaces_processes or not self.previous_fingerprints)
 
     @property
-    def keeps_previous_check(self) -> bool:
+    def keeps_old_health_check(self) -> bool:
         """Whether members keep their old health check while the new one is on trial.
 
         If the processes change too, the successor tests the new health check.
         """
         is_over = self.is_proven and self.stage is TrialStage.REPLACE and self.max_members is None
-        return self.has_new_check and bool(self.previous_fingerprints) and not is_over and not self.replaces_processes
+        return (
+            self.has_new_health_check
+            and bool(self.previous_fingerprints)
+            and not is_over
+            and not self.replaces_processes
+        )
 
     @property
-    def is_testing_new_check(self) -> bool:
+    def is_testing_new_health_check(self) -> bool:
         """Whether the new health check has to be tested on a process that keeps running."""
-        return self.is_open and not self.is_proven and self.keeps_previous_check
+        return self.is_in_progress and not self.is_proven and self.keeps_old_health_check
 
     @property
     def affected_member_count(self) -> int:
         """How many members the change starts or replaces while it is on trial."""
-        return sum(map(self.changes_member, self.goal_fingerprints))
+        return sum(map(self.changes_member, self.target_fingerprints))
 
     def changes_member(self, name: str) -> bool:
         """Return whether a member is new, or has another specification than the last good one."""
-        if self.previous_fingerprints is None or name not in self.goal_fingerprints:
+        if self.previous_fingerprints is None or name not in self.target_fingerprints:
             return False
-        return self.goal_fingerprints[name] != self.previous_fingerprints.get(name)
+        return self.target_fingerprints[name] != self.previous_fingerprints.get(name)
 
     def is_applied_to_member(self, member: SupervisedMember) -> bool:
         """Return whether the change affects a member, and the member already runs the new specification."""
-        return self.changes_member(member.member_id) and member.fingerprint == self.goal_fingerprints[member.member_id]
+        return (
+            self.changes_member(member.member_id) and member.fingerprint == self.target_fingerprints[member.member_id]
+        )
 
     def is_applied_to_process(self, process: SupervisedMember) -> bool:
         """Return whether the change affects a process or successor that already runs the new specification."""
         name = strip_successor_suffix(process.member_id)
-        return self.changes_member(name) and process.fingerprint == self.goal_fingerprints[name]
+        return self.changes_member(name) and process.fingerprint == self.target_fingerprints[name]
 
-    def has_ended_early(self, member: SupervisedMember) -> bool:
+    def has_member_exited_early(self, member: SupervisedMember) -> bool:
         """Return whether a new process has ended normally, although it had to prove the change by serving."""
         return (
-            member.completed and member.member_id in self.previously_serving and member.member_id in self.unproven_since
+            member.completed
+            and member.member_id in self.previously_serving_members
+            and member.member_id in self.unproven_switch_times
         )
 
     def list_pending_members(self) -> list[str]:
         """Return the members that have yet to get the new specification, now or at a later stage."""
         if self.stop_reason or (
-            self.max_members is not None and sum(map(self.changes_member, self.switched_at)) >= self.max_members
+            self.max_members is not None
+            and sum(map(self.changes_member, self.switch_time_by_member)) >= self.max_members
         ):
             return []
-        return [name for name in self.goal_fingerprints if name not in self.switched_at and self.changes_member(name)]
+        return [
+            name
+            for name in self.target_fingerprints
+            if name not in self.switch_time_by_member and self.changes_member(name)
+        ]
 
 
 def begin_trial(before: Trial, members: Mapping[str, SupervisedMember], incoming: Trial, now: float) -> Trial:
@@ -152,8 +170,10 @@ def begin_trial(before: Trial, members: Mapping[str, SupervisedMember], incoming
     """
     is_same = incoming.change_number == before.change_number
     if incoming.previous_fingerprints is None:
-        everyone = dict.fromkeys(incoming.goal_fingerprints if incoming.change_number else (), now)
-        return replace(incoming, switched_at=MappingProxyType(everyone), is_proven=is_same and before.is_proven)
+        everyone = dict.fromkeys(incoming.target_fingerprints if incoming.change_number else (), now)
+        return replace(
+            incoming, switch_time_by_member=MappingProxyType(everyone), is_proven=is_same and before.is_proven
+        )
     if not is_same:
         running = (
             name
@@ -167,21 +187,27 @@ def begin_trial(before: Trial, members: Mapping[str, SupervisedMember], incoming
         incoming,
         # A new root begins with the first step again.
         stage=max(before.stage, incoming.stage),
-        released_members=before.released_members | incoming.released_members,
-        switched_at=MappingProxyType(
-            {n: now if is_promoted else at for n, at in before.switched_at.items() if n in incoming.goal_fingerprints}
+        early_stopped_members=before.early_stopped_members | incoming.early_stopped_members,
+        switch_time_by_member=MappingProxyType(
+            {
+                n: now if is_promoted else at
+                for n, at in before.switch_time_by_member.items()
+                if n in incoming.target_fingerprints
+            }
         ),
-        unproven_since=before.unproven_since,
-        previously_serving=before.previously_serving,
+        unproven_switch_times=before.unproven_switch_times,
+        previously_serving_members=before.previously_serving_members,
         is_proven=before.is_proven,
-        may_fail_more_calls=before.may_fail_more_calls,
+        seems_to_raise_error_rate=before.seems_to_raise_error_rate,
         stop_reason=before.stop_reason or incoming.stop_reason,
     )
 
 
 def is_serving_or_starting(member: SupervisedMember) -> bool:
     """Return whether a member serves, or may soon serve with its current specification."""
-    is_new = member.wanted and not member.failures and member.state in LIVE_STATES | {MemberState.PENDING}
+    is_new = (
+        member.should_run and not member.consecutive_failures and member.state in LIVE_STATES | {MemberState.PENDING}
+    )
     return member.state in HEALTHY_STATES or is_new
 
 
@@ -199,11 +225,11 @@ def count_pending_members(trial: Trial, members: Mapping[str, SupervisedMember])
     return (
         left
         if trial.max_members is None
-        else max(0, min(left, trial.max_members - sum(map(trial.changes_member, trial.switched_at))))
+        else max(0, min(left, trial.max_members - sum(map(trial.changes_member, trial.switch_time_by_member))))
     )
 
 
-def choose_goals(
+def choose_target_fingerprints(
     trial: Trial,
     members: Mapping[str, SupervisedMember],
     *,
@@ -219,7 +245,7 @@ def choose_goals(
         blocked_members: members whose new port another member still has.
     """
     left = trial.list_pending_members()
-    if not left or not trial.is_open or trial.is_testing_new_check:
+    if not left or not trial.is_in_progress or trial.is_testing_new_health_check:
         return trial.configured_fingerprints
     under_way = [name for name in left if name in with_successor]
     waiting = [
@@ -227,24 +253,24 @@ def choose_goals(
         for name in left
         if name not in with_successor | blocked_members and not _is_stopped_by_operator(members.get(name))
     ]
-    waiting.sort(key=lambda name: _rank_for_rollout(members.get(name)))
+    waiting.sort(key=lambda name: _compute_rollout_order(members.get(name)))
     free = count_pending_members(trial, members) - len(under_way)
     is_risky = trial.replaces_processes and any(
-        is_serving_or_starting(member) for name, member in members.items() if name in trial.goal_fingerprints
+        is_serving_or_starting(member) for name, member in members.items() if name in trial.target_fingerprints
     )
-    if trial.may_fail_more_calls:
+    if trial.seems_to_raise_error_rate:
         free = 0
     elif is_risky and not trial.is_proven:
-        free = min(free, 1 - len(under_way) - len(trial.unproven_since))
+        free = min(free, 1 - len(under_way) - len(trial.unproven_switch_times))
     elif is_risky and trial.stage is not TrialStage.REPLACE:
         free = 0
     chosen = {*under_way, *waiting[: max(0, free)]}
     return MappingProxyType(
-        {**trial.configured_fingerprints, **{name: trial.goal_fingerprints[name] for name in left if name in chosen}}
+        {**trial.configured_fingerprints, **{name: trial.target_fingerprints[name] for name in left if name in chosen}}
     )
 
 
-def _rank_for_rollout(member: SupervisedMember | None) -> int:
+def _compute_rollout_order(member: SupervisedMember | None) -> int:
     """Return a member's sort key for the order in which members get a new specification.
 
     Members that do not serve come first, because clients lose nothing by their replacement.
@@ -265,19 +291,23 @@ def record_switched_members(trial: Trial, names: Iterable[str], now: float, *, i
         is_proven: whether they have proven it already.
     """
     new = dict.fromkeys(names, now)
-    trial = replace(trial, switched_at=MappingProxyType({**trial.switched_at, **new}))
-    return trial if is_proven else replace(trial, unproven_since=MappingProxyType({**trial.unproven_since, **new}))
+    trial = replace(trial, switch_time_by_member=MappingProxyType({**trial.switch_time_by_member, **new}))
+    return (
+        trial
+        if is_proven
+        else replace(trial, unproven_switch_times=MappingProxyType({**trial.unproven_switch_times, **new}))
+    )
 
 
-def find_failure(member: SupervisedMember, since: float = 0.0) -> str:
+def find_process_failure(member: SupervisedMember, since: float = 0.0) -> str:
     """Return why a process that was started after `since` has failed; empty if it has not."""
     if member.failed_at is not None and member.failed_at >= since:
         return member.cause
     is_unhealthy = member.state in {MemberState.DRAINING, MemberState.STOPPING}
-    return member.reason if is_unhealthy and member.wanted and not member.planned else ""
+    return member.reason if is_unhealthy and member.should_run and not member.is_restart_planned else ""
 
 
-def judge_trial(
+def evaluate_trial(
     trial: Trial,
     members: Mapping[str, SupervisedMember],
     successors: Mapping[str, SupervisedMember],
@@ -292,28 +322,36 @@ def judge_trial(
     """
     if trial.is_proven and trial.previous_fingerprints is None:
         return trial
-    for name, failure in _find_failures(trial, members):
+    for name, failure in _find_failed_members(trial, members):
         trial = fail_trial(trial, name, failure)
     if trial.stop_reason:
         return trial
-    if not trial.is_proven and not trial.may_fail_more_calls:
+    if not trial.is_proven and not trial.seems_to_raise_error_rate:
         own, second = (
             {n: m for n, m in each.items() if m.member_id not in unconfirmed_ids} for each in (members, successors)
         )
         if any(at <= now for at in _iter_settle_times(trial, own, second, settle_s)):
             trial = replace(trial, is_proven=True)
-    attempts = {name: at for name, at in trial.unproven_since.items() if _is_unproven(trial, name, members.get(name))}
-    return trial if attempts == trial.unproven_since else replace(trial, unproven_since=MappingProxyType(attempts))
+    attempts = {
+        name: at
+        for name, at in trial.unproven_switch_times.items()
+        if _is_member_unproven(trial, name, members.get(name))
+    }
+    return (
+        trial
+        if attempts == trial.unproven_switch_times
+        else replace(trial, unproven_switch_times=MappingProxyType(attempts))
+    )
 
 
-def _is_unproven(trial: Trial, name: str, member: SupervisedMember | None) -> bool:
+def _is_member_unproven(trial: Trial, name: str, member: SupervisedMember | None) -> bool:
     """Return whether a member that was switched to the new specification has yet to prove it."""
-    if member is None or member.completed or not member.wanted or name not in trial.switched_at:
+    if member is None or member.completed or not member.should_run or name not in trial.switch_time_by_member:
         return False
     if not trial.changes_member(name):
         # `scale` has given it to the last good specification, too.
         return False
-    serves = member.state in HEALTHY_STATES and member.fingerprint == trial.goal_fingerprints.get(name)
+    serves = member.state in HEALTHY_STATES and member.fingerprint == trial.target_fingerprints.get(name)
     return not (serves and trial.is_proven)
 
 
@@ -321,27 +359,27 @@ def _iter_settle_times(
     trial: Trial, members: Mapping[str, SupervisedMember], successors: Mapping[str, SupervisedMember], settle_s: float
 ) -> Iterator[float]:
     """Yield the time at which each process with the new specification completes the settle time."""
-    for name, since in trial.switched_at.items():
+    for name, since in trial.switch_time_by_member.items():
         member = members.get(name)
         is_new = trial.previous_fingerprints is None or trial.changes_member(name)
-        if member is None or not is_new or member.fingerprint != trial.goal_fingerprints.get(name):
+        if member is None or not is_new or member.fingerprint != trial.target_fingerprints.get(name):
             continue
         if member.state in HEALTHY_STATES:
             yield max(member.since, since) + settle_s
         elif member.completed:
             yield member.since
-    for name, second in successors.items() if trial.is_open else ():
-        is_tried = trial.is_testing_new_check if second.foreign else trial.changes_member(name)
+    for name, second in successors.items() if trial.is_in_progress else ():
+        is_tried = trial.is_testing_new_health_check if second.has_foreign_process else trial.changes_member(name)
         if (
             is_tried
-            and second.wanted
+            and second.should_run
             and second.state in HEALTHY_STATES
-            and second.fingerprint == trial.goal_fingerprints.get(name)
+            and second.fingerprint == trial.target_fingerprints.get(name)
         ):
             yield second.since + settle_s
 
 
-def _find_failures(trial: Trial, members: Mapping[str, SupervisedMember]) -> Iterator[tuple[str, str]]:
+def _find_failed_members(trial: Trial, members: Mapping[str, SupervisedMember]) -> Iterator[tuple[str, str]]:
     """Yield the members that have failed with the new specification.
 
     Canaries may fail once they are complete: an operator compares them with the others. After the change has stopped,
@@ -351,12 +389,16 @@ def _find_failures(trial: Trial, members: Mapping[str, SupervisedMember]) -> Ite
         trial.max_members is None or trial.stage is not TrialStage.REPLACE or count_pending_members(trial, members) > 0
     )
     is_watched = goes_on and not trial.stop_reason
-    for name, since in trial.switched_at.items():
+    for name, since in trial.switch_time_by_member.items():
         member = members.get(name)
-        if member is None or not trial.is_applied_to_member(member) or not (is_watched or name in trial.unproven_since):
+        if (
+            member is None
+            or not trial.is_applied_to_member(member)
+            or not (is_watched or name in trial.unproven_switch_times)
+        ):
             continue
-        has_ended = member.state is MemberState.FAILED or trial.has_ended_early(member)
-        if failure := find_failure(member, since) or (member.reason if has_ended else ""):
+        has_ended = member.state is MemberState.FAILED or trial.has_member_exited_early(member)
+        if failure := find_process_failure(member, since) or (member.reason if has_ended else ""):
             yield name, failure
 
 
@@ -366,11 +408,15 @@ def fail_trial(trial: Trial, name: str, reason: str) -> Trial:
     The member is rolled back.
     """
     taken, attempts = (
-        {n: at for n, at in each.items() if n != name} for each in (trial.switched_at, trial.unproven_since)
+        {n: at for n, at in each.items() if n != name}
+        for each in (trial.switch_time_by_member, trial.unproven_switch_times)
     )
     stopped = trial.stop_reason or f"{name}: {reason}"
     return replace(
-        trial, switched_at=MappingProxyType(taken), unproven_since=MappingProxyType(attempts), stop_reason=stopped
+        trial,
+        switch_time_by_member=MappingProxyType(taken),
+        unproven_switch_times=MappingProxyType(attempts),
+        stop_reason=stopped,
     )
 
 
@@ -381,7 +427,7 @@ def find_settle_time(
 
     The result is None if no new process serves, or if one has already completed it.
     """
-    if trial.stop_reason or trial.is_proven or trial.may_fail_more_calls:
+    if trial.stop_reason or trial.is_proven or trial.seems_to_raise_error_rate:
         return None
     return min(_iter_settle_times(trial, members, successors, settle_s), default=None)
 
@@ -390,17 +436,17 @@ def find_finished_stage(trial: Trial, members: Mapping[str, SupervisedMember]) -
     """Return the last trial stage that the agent has finished."""
     if trial.previous_fingerprints is None:
         needs_proof = bool(trial.change_number) and any(
-            member.wanted for member in members.values() if member.configured
+            member.should_run for member in members.values() if member.configured
         )
     else:
         tried = (
-            trial.goal_fingerprints
-            if trial.is_testing_new_check
-            else filter(trial.changes_member, trial.goal_fingerprints)
+            trial.target_fingerprints
+            if trial.is_testing_new_health_check
+            else filter(trial.changes_member, trial.target_fingerprints)
         )
         needs_proof = any(not _is_stopped_by_operator(members.get(name)) for name in tried)
     if needs_proof and not trial.is_proven:
         return TrialStage.WAIT
-    if trial.unproven_since or trial.may_fail_more_calls:
+    if trial.unproven_switch_times or trial.seems_to_raise_error_rate:
         return TrialStage.WAIT
     return min(trial.stage, TrialStage.PROVE if count_pending_members(trial, members) else TrialStage.REPLACE)

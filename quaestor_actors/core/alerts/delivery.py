@@ -20,12 +20,12 @@ MAX_MESSAGE_AGE_S = 24 * 3600.0
 class PendingNotification:
     """A message that has not been delivered yet."""
 
-    number: int
+    sequence_number: int
     message: AlertMessage
-    at: float
+    created_at: float
     """When the message was created, in seconds since the epoch."""
     tries: int = 0
-    problem: str = ""
+    last_error: str = ""
     """Why the last attempt failed."""
     due_at: float = 0.0
     """The monotonic time at which the next delivery attempt is due, or 0 for at once."""
@@ -38,7 +38,7 @@ class NotificationOutbox:
     notifications: tuple[PendingNotification, ...] = ()
     in_flight_number: int | None = None
     """The sequence number of the notification that is being sent."""
-    last_number: int = 0
+    last_sequence_number: int = 0
     """The number of the newest notification."""
 
 
@@ -47,8 +47,10 @@ def enqueue_message(outbox: NotificationOutbox, message: AlertMessage, *, at: fl
 
     `at` is the message's creation time, in seconds since the epoch.
     """
-    notification = PendingNotification(number=outbox.last_number + 1, message=message, at=at)
-    return replace(outbox, notifications=(*outbox.notifications, notification), last_number=notification.number)
+    notification = PendingNotification(sequence_number=outbox.last_sequence_number + 1, message=message, created_at=at)
+    return replace(
+        outbox, notifications=(*outbox.notifications, notification), last_sequence_number=notification.sequence_number
+    )
 
 
 def find_due_notification(outbox: NotificationOutbox, now: float) -> PendingNotification | None:
@@ -57,7 +59,7 @@ def find_due_notification(outbox: NotificationOutbox, now: float) -> PendingNoti
         return None
     return min(
         (each for each in _list_oldest_per_incident(outbox) if each.due_at <= now),
-        key=lambda each: (each.tries, each.number),
+        key=lambda each: (each.tries, each.sequence_number),
         default=None,
     )
 
@@ -81,16 +83,16 @@ def _list_oldest_per_incident(outbox: NotificationOutbox) -> tuple[PendingNotifi
 
 def mark_in_flight(outbox: NotificationOutbox, notification: PendingNotification) -> NotificationOutbox:
     """Return the outbox with a notification marked as being sent."""
-    return replace(outbox, in_flight_number=notification.number)
+    return replace(outbox, in_flight_number=notification.sequence_number)
 
 
 def record_delivery(outbox: NotificationOutbox) -> NotificationOutbox:
     """Return the outbox after the notification in flight was delivered."""
-    notifications = tuple(each for each in outbox.notifications if each.number != outbox.in_flight_number)
+    notifications = tuple(each for each in outbox.notifications if each.sequence_number != outbox.in_flight_number)
     return replace(outbox, notifications=notifications, in_flight_number=None)
 
 
-def record_failure(
+def record_delivery_failure(
     outbox: NotificationOutbox, problem: str, now: float, *, at: float, wait_s: float = 0.0
 ) -> tuple[NotificationOutbox, bool]:
     """Return the outbox after the notification in flight has failed, and whether it will be retried.
@@ -102,10 +104,10 @@ def record_failure(
         at: the same time in seconds since the epoch.
         wait_s: the delay that the receiver has asked for.
     """
-    notification = next(each for each in outbox.notifications if each.number == outbox.in_flight_number)
-    if at - notification.at >= MAX_MESSAGE_AGE_S:
+    notification = next(each for each in outbox.notifications if each.sequence_number == outbox.in_flight_number)
+    if at - notification.created_at >= MAX_MESSAGE_AGE_S:
         return record_delivery(outbox), False
     delay_s = max(wait_s, grow_delay(FIRST_RETRY_DELAY_S, max_s=MAX_RETRY_DELAY_S, steps=notification.tries))
-    again = replace(notification, tries=notification.tries + 1, problem=problem, due_at=now + delay_s)
+    again = replace(notification, tries=notification.tries + 1, last_error=problem, due_at=now + delay_s)
     notifications = tuple(again if each is notification else each for each in outbox.notifications)
     return replace(outbox, notifications=notifications, in_flight_number=None), True

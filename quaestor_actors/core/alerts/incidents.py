@@ -47,7 +47,7 @@ class AlertCondition:
     """A readable explanation of the condition."""
     agent: str = ""
     """The name of the affected agent or actor, or "" if the condition concerns the cluster."""
-    is_delayed: bool = False
+    has_grace_period: bool = False
     """Whether the condition causes an alert only after the receiver's `unhealthySeconds`.
 
     Such a condition may pass by itself.
@@ -68,9 +68,9 @@ class ConditionsObserved:
 
     Their incidents do not change. All other subjects without a condition are healthy.
     """
-    at: float
+    observed_at: float
     """The time of the observation, in seconds since the epoch."""
-    is_last: bool = False
+    is_cluster_stopping: bool = False
     """Whether the cluster is stopping, so that alerts are sent without waiting to be grouped."""
 
 
@@ -86,7 +86,7 @@ class Incident:
     kind: IncidentKind
     since: float
     """When the incident began, in seconds since the epoch."""
-    stages: frozenset[str]
+    reported_stages: frozenset[str]
     """The stages of the incident's conditions that were already reported to the receiver."""
 
 
@@ -173,7 +173,9 @@ def decide_alerts(
             )
         )
     }
-    due_conditions = _select_due_conditions(pending_alerts, state.last_sent_at, now, is_last=observation.is_last)
+    due_conditions = _select_due_conditions(
+        pending_alerts, state.last_sent_at, now, is_last=observation.is_cluster_stopping
+    )
     alerts += (triggers := _build_trigger_alerts(due_conditions, incidents))
     reported_subjects = {condition.subject for condition in due_conditions}
     after = {alert.incident.subjects: alert.incident for alert in triggers}
@@ -216,12 +218,12 @@ def _update_pending_alert(
     """Return the updated pending alert about one subject, or None if there is nothing to report."""
     if condition is None:
         # It may fail again at once. What was given up is started by somebody, or reported in another way.
-        return replace(before, is_active=False) if before is not None and before.condition.is_delayed else None
-    if incident is not None and _format_stage(condition) in incident.stages:
+        return replace(before, is_active=False) if before is not None and before.condition.has_grace_period else None
+    if incident is not None and _format_stage(condition) in incident.reported_stages:
         return None
     due_at = now
-    if condition.is_delayed:
-        due_at = max(now, now - max(0.0, observation.at - condition.since) + receiver.unhealthy_s)
+    if condition.has_grace_period:
+        due_at = max(now, now - max(0.0, observation.observed_at - condition.since) + receiver.unhealthy_s)
     if before is not None and before.condition.stage == condition.stage:
         # Between two failures it may have recovered for a moment.
         due_at = min(due_at, before.due_at)
@@ -273,13 +275,13 @@ def _build_trigger_alerts(
     alerts = []
     for known, conditions in groups.items():
         if isinstance(known, Incident):
-            incident = replace(known, stages=known.stages | _list_reported_stages(conditions))
+            incident = replace(known, reported_stages=known.reported_stages | _list_reported_stages(conditions))
         else:
             incident = Incident(
                 subjects=tuple(condition.subject for condition in conditions),
                 kind=known,
                 since=min(condition.since for condition in conditions),
-                stages=_list_reported_stages(conditions),
+                reported_stages=_list_reported_stages(conditions),
             )
         alerts.append(SendAlert(action=AlertAction.TRIGGER, incident=incident, conditions=tuple(conditions)))
     return alerts

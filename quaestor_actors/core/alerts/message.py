@@ -15,12 +15,12 @@ from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.core.spec import IncidentKind
 
-WHOLE_CLUSTER: Final = "the cluster"
+WHOLE_CLUSTER_SUBJECT: Final = "the cluster"
 """The subject of an alert condition that stops the whole cluster."""
-OUTPUT_LINES: Final = 10
+MAX_OUTPUT_LINES: Final = 10
 _MAX_REASONS: Final = 3
 _MAX_REASON_LENGTH: Final = 250
-OUTPUT_CHARACTERS: Final = 1000
+MAX_OUTPUT_CHARACTERS: Final = 1000
 """The maximum length of the output in a message. Slack accepts 3000 characters in one text."""
 _NUMBER_PATTERN: Final = re.compile(r"\d+")
 """The pattern of numbers, which are ignored when failure reasons are compared.
@@ -39,7 +39,7 @@ _PHRASES_BY_KIND: Final[Mapping[IncidentKind, tuple[str, str]]] = {
     IncidentKind.JOB_FAILED: ("has failed", "have failed"),
 }
 """The words for each kind of incident, in the singular and in the plural."""
-_PAST_TENSE: Final = {"is": "was", "are": "were", "does": "did", "do": "did", "has": "had", "have": "had"}
+_PAST_TENSE_FORMS: Final = {"is": "was", "are": "were", "does": "did", "do": "did", "has": "had", "have": "had"}
 _COMMANDS_BY_KIND: Final = {
     IncidentKind.HOST_LOST: "hosts",
     IncidentKind.ETCD_AWAY: "status",
@@ -87,7 +87,7 @@ class AlertMessage:
     @property
     def placeholder_values(self) -> dict[str, str]:
         """The values that this message gives to a receiver's template placeholders, by name."""
-        return {name.capitalize(): str(value) for name, value in to_document(self).items()}
+        return {name.capitalize(): str(value) for name, value in to_receiver_json(self).items()}
 
 
 if TYPE_CHECKING:
@@ -130,7 +130,7 @@ def serialize_message(message: AlertMessage) -> AlertMessageJson:
     }
 
 
-def to_document(message: AlertMessage) -> SentAlertJson:
+def to_receiver_json(message: AlertMessage) -> SentAlertJson:
     """Return the JSON form of a message that is sent to programs, and to webhooks without a `body`."""
     return {**serialize_message(message), "text": message.text}
 
@@ -151,7 +151,9 @@ def build_message(alert: SendAlert, *, cluster: str, host: str, output: Sequence
     kind = incident.kind if is_over else alert.conditions[0].kind
     subjects = incident.subjects if is_over else tuple(condition.subject for condition in alert.conditions)
     auxiliary, _, rest = _PHRASES_BY_KIND[kind][len(subjects) > 1].partition(" ")
-    what = f"{format_member_list(subjects)} {_PAST_TENSE.get(auxiliary, auxiliary) if is_over else auxiliary} {rest}"
+    what = (
+        f"{format_member_list(subjects)} {_PAST_TENSE_FORMS.get(auxiliary, auxiliary) if is_over else auxiliary} {rest}"
+    )
     return AlertMessage(
         id=f"{cluster} {incident.subjects[0]}",
         action=alert.action.value,
@@ -160,7 +162,7 @@ def build_message(alert: SendAlert, *, cluster: str, host: str, output: Sequence
         host=host,
         summary=f"{cluster}: over after {duration}: {what}" if is_over else f"{cluster}: {what}",
         reason=_summarize_reasons(alert.conditions),
-        output="\n".join(output)[-OUTPUT_CHARACTERS:],
+        output="\n".join(output)[-MAX_OUTPUT_CHARACTERS:],
         since=_format_time(incident.since),
         duration=duration,
         command=_suggest_command(incident, kind, cluster),
@@ -198,7 +200,7 @@ def _summarize_reasons(conditions: Sequence[AlertCondition]) -> str:
 
 def _suggest_command(incident: Incident, kind: IncidentKind, cluster: str) -> str:
     words = [_COMMANDS_BY_KIND[kind]] if kind in _COMMANDS_BY_KIND else ["explain", incident.subjects[0]]
-    if incident.subjects[0] == WHOLE_CLUSTER:
+    if incident.subjects[0] == WHOLE_CLUSTER_SUBJECT:
         words = ["events"]
     return shlex.join(("quaestor", *words, "--cluster", cluster))
 

@@ -23,9 +23,11 @@ PLACEHOLDER_NAMES: Final = (
 )
 """The names of a message's placeholders; `core.alerts.message` says what they mean."""
 
-_MESSAGE_PLACEHOLDER: Final = re.compile(rf"\{{({'|'.join(PLACEHOLDER_NAMES)})\}}")
-_SECRET_PLACEHOLDER: Final = re.compile(r"\{secret:([\w.-]+)\}", re.ASCII | re.IGNORECASE)
-_ANY_PLACEHOLDER: Final = re.compile(f"{_MESSAGE_PLACEHOLDER.pattern}|{_SECRET_PLACEHOLDER.pattern}", re.ASCII)
+_MESSAGE_PLACEHOLDER_PATTERN: Final = re.compile(rf"\{{({'|'.join(PLACEHOLDER_NAMES)})\}}")
+_SECRET_PLACEHOLDER_PATTERN: Final = re.compile(r"\{secret:([\w.-]+)\}", re.ASCII | re.IGNORECASE)
+_ANY_PLACEHOLDER_PATTERN: Final = re.compile(
+    f"{_MESSAGE_PLACEHOLDER_PATTERN.pattern}|{_SECRET_PLACEHOLDER_PATTERN.pattern}", re.ASCII
+)
 
 
 def fill_placeholders(template: Any, values: Mapping[str, str], secrets: Mapping[str, str]) -> Any:
@@ -41,7 +43,9 @@ def fill_placeholders(template: Any, values: Mapping[str, str], secrets: Mapping
     """
     match template:
         case str():
-            return _ANY_PLACEHOLDER.sub(lambda found: values[found[1]] if found[1] else secrets[found[2]], template)
+            return _ANY_PLACEHOLDER_PATTERN.sub(
+                lambda found: values[found[1]] if found[1] else secrets[found[2]], template
+            )
         case Mapping():
             return {key: fill_placeholders(value, values, secrets) for key, value in template.items()}
         case list() | tuple():
@@ -65,12 +69,14 @@ def iter_strings(template: Any) -> Iterator[str]:
 
 def strip_placeholders(text: str) -> str:
     """Return a text without its placeholders."""
-    return _ANY_PLACEHOLDER.sub("", text)
+    return _ANY_PLACEHOLDER_PATTERN.sub("", text)
 
 
 def list_secret_names(template: Any) -> tuple[str, ...]:
     """Return the names of the secrets that a template refers to."""
-    return tuple(dict.fromkeys(name for text in iter_strings(template) for name in _SECRET_PLACEHOLDER.findall(text)))
+    return tuple(
+        dict.fromkeys(name for text in iter_strings(template) for name in _SECRET_PLACEHOLDER_PATTERN.findall(text))
+    )
 
 
 def parse_secrets(content: bytes) -> dict[str, str]:

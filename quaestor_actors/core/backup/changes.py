@@ -12,18 +12,18 @@ from quaestor_actors.core.job.record import JobHistory
 from quaestor_actors.core.peers.keys import ValueName
 from quaestor_actors.core.store import MAX_OPERATIONS, Delete, Operation, Put
 
-BATCH_BYTES: Final = 250_000
+MAX_BATCH_BYTES: Final = 250_000
 """The maximum size in bytes of one batch of writes to etcd.
 
 etcd accepts 1.5 MB, but a batch must be small enough to reach its disks within a second.
 """
-ENTRY_BYTES: Final = 64
+ETCD_ENTRY_OVERHEAD_BYTES: Final = 64
 """The approximate bytes that etcd stores for a change besides its key and its value."""
-PAGE_FACTOR: Final = 1.25
+ETCD_PAGE_OVERHEAD_FACTOR: Final = 1.25
 """The overhead factor of etcd's database, whose pages are not full."""
 
 
-def compare_values(backup: Backup, current: Mapping[ValueName, str]) -> Iterator[tuple[ValueName, str | None]]:
+def iter_value_changes(backup: Backup, current: Mapping[ValueName, str]) -> Iterator[tuple[ValueName, str | None]]:
     """Yield the name and the new value of each group value that a restore changes.
 
     Deletions come first, with None as the value. Groups that are not in the backup keep their values.
@@ -38,15 +38,15 @@ def count_changes(backup: Backup, current: Mapping[ValueName, str]) -> dict[tupl
     Groups and states without changes are left out.
     """
     counts: defaultdict[tuple[str, str], Counter[str]] = defaultdict(Counter)
-    for name, value in compare_values(backup, current):
+    for name, value in iter_value_changes(backup, current):
         counts[name.group, name.state]["delete" if value is None else "replace" if name in current else "add"] += 1
     return dict(counts)
 
 
-def list_operations(backup: Backup, current: Mapping[ValueName, str]) -> Iterator[Operation]:
+def list_restore_operations(backup: Backup, current: Mapping[ValueName, str]) -> Iterator[Operation]:
     """Yield the etcd operations that restore the group values of a backup."""
-    for name, value in compare_values(backup, current):
-        yield Delete(key=name.path) if value is None else Put(key=name.path, value=value)
+    for name, value in iter_value_changes(backup, current):
+        yield Delete(key=name.etcd_key) if value is None else Put(key=name.etcd_key, value=value)
 
 
 def describe_space_shortage(backup: Backup, current: Mapping[ValueName, str], space: DatabaseSpace) -> str:
@@ -54,8 +54,10 @@ def describe_space_shortage(backup: Backup, current: Mapping[ValueName, str], sp
 
     Deletions free no space: previous values take space until the history is compacted.
     """
-    sizes = (len(name.path.encode()) + len((value or "").encode()) for name, value in compare_values(backup, current))
-    needed = int(sum(size + ENTRY_BYTES for size in sizes) * PAGE_FACTOR)
+    sizes = (
+        len(name.etcd_key.encode()) + len((value or "").encode()) for name, value in iter_value_changes(backup, current)
+    )
+    needed = int(sum(size + ETCD_ENTRY_OVERHEAD_BYTES for size in sizes) * ETCD_PAGE_OVERHEAD_FACTOR)
     if not space.quota_bytes or space.used_bytes + needed <= space.quota_bytes:
         return ""
     return (
@@ -73,7 +75,7 @@ def split_into_batches(operations: Iterable[Operation]) -> Iterator[list[Operati
     size = 0
     for each in operations:
         added = len(each.key.encode()) + (len(each.value.encode()) if isinstance(each, Put) else 0)
-        if batch and (len(batch) == MAX_OPERATIONS - 1 or size + added > BATCH_BYTES):
+        if batch and (len(batch) == MAX_OPERATIONS - 1 or size + added > MAX_BATCH_BYTES):
             yield batch
             batch, size = [], 0
         batch.append(each)
@@ -81,7 +83,9 @@ def split_into_batches(operations: Iterable[Operation]) -> Iterator[list[Operati
     yield batch
 
 
-def assign_records(saved_records: Mapping[JobName, JobHistory], jobs: Iterable[JobName]) -> dict[JobName, JobHistory]:
+def assign_job_histories(
+    saved_records: Mapping[JobName, JobHistory], jobs: Iterable[JobName]
+) -> dict[JobName, JobHistory]:
     """Return the saved history to restore for each job whose agent is in the backup.
 
     A job takes the record of its own host. The hosts may be others now: then it takes that of another, a paused one

@@ -37,14 +37,14 @@ class Backup:
     etcd keeps one for each backup scope. It is lost with the data, and restored with them. It is empty if there was no
     etcd, or if etcd refused to store it.
     """
-    is_local: bool = False
+    is_from_local_etcd: bool = False
     """Whether the groups were stored in the single-machine etcd that the peers daemon runs."""
     highest_revision: int = 0
     """An upper bound of all fencing tokens and revisions issued so far, or 0 if there was no etcd."""
     groups: frozenset[str] = frozenset()
     """The names of all groups that had members or values."""
     values: Mapping[ValueName, str] = field(default_factory=dict)
-    jobs: Mapping[JobName, JobHistory] = field(default_factory=dict)
+    job_histories: Mapping[JobName, JobHistory] = field(default_factory=dict)
     steps: Mapping[str, str] = field(default_factory=dict)
     """The records of floating one-off steps, by their agents."""
 
@@ -55,11 +55,18 @@ def select_group(backup: Backup, group: str) -> Backup:
         return backup
     values = {name: value for name, value in backup.values.items() if name.group == group}
     return replace(
-        backup, cluster="", only_group=group, source_id="", groups=frozenset({group}), values=values, jobs={}, steps={}
+        backup,
+        cluster="",
+        only_group=group,
+        source_id="",
+        groups=frozenset({group}),
+        values=values,
+        job_histories={},
+        steps={},
     )
 
 
-def describe_loss(previous: Backup, new: Backup) -> str:
+def describe_overwrite_risk(previous: Backup, new: Backup) -> str:
     """Return why overwriting a previous backup with a new one may lose data, or "" if it is safe.
 
     The text is the rest of a sentence about the file.

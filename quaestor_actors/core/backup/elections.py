@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.group import (
-    RESTORE_CANDIDATE,
+    RESTORE_CANDIDATE_NAME,
     GroupState,
     HandOverRequest,
     apply_group_events,
@@ -31,7 +31,7 @@ def list_groups(entries: Iterable[KeyValue]) -> dict[str, GroupState]:
     }
 
 
-def find_leaders(groups: Mapping[str, GroupState], lease: int = 0) -> dict[str, str]:
+def find_leaders_to_replace(groups: Mapping[str, GroupState], lease: int = 0) -> dict[str, str]:
     """Return the leaders that must hand over their leadership to the restore, by group.
 
     Other programs that take part in an election cannot be asked to hand over.
@@ -42,12 +42,12 @@ def find_leaders(groups: Mapping[str, GroupState], lease: int = 0) -> dict[str, 
     }
 
 
-def plan_takeover(
+def plan_leadership_takeover(
     groups: Mapping[str, GroupState], restored_groups: Iterable[str], lease: int, by: str
 ) -> Iterator[Operation]:
     """Yield the next etcd operations by which a restore becomes the leader of all groups.
 
-    The restore leads when there are no more operations, and `find_leaders` finds no leader.
+    The restore leads when there are no more operations, and `find_leaders_to_replace` finds no leader.
 
     Args:
         groups: as the store has them now.
@@ -55,24 +55,24 @@ def plan_takeover(
         lease: the lease of the restore.
         by: the name of the user who restores.
     """
-    leaders = find_leaders(groups, lease)
+    leaders = find_leaders_to_replace(groups, lease)
     for name in sorted({*restored_groups, *leaders}):
-        group, own = groups.get(name, GroupState()), keys.build_candidate_key(name, lease, RESTORE_CANDIDATE)
+        group, own = groups.get(name, GroupState()), keys.build_candidate_key(name, lease, RESTORE_CANDIDATE_NAME)
         if own not in group.candidates:
-            yield Put(key=own, value=RESTORE_CANDIDATE, lease=lease)
-        request = HandOverRequest(token=group.token, next_leader=RESTORE_CANDIDATE, requester=by)
+            yield Put(key=own, value=RESTORE_CANDIDATE_NAME, lease=lease)
+        request = HandOverRequest(token=group.token, next_leader=RESTORE_CANDIDATE_NAME, requester=by)
         if name in leaders and group.hand_over != request:
             yield Put(key=keys.build_hand_over_key(name), value=encode_hand_over(request), lease=lease)
 
 
-def build_resignation(group: str, lease: int) -> list[Operation]:
+def build_resignation_operations(group: str, lease: int) -> list[Operation]:
     """Return the etcd operations that end the restore's leadership of a group.
 
     They let the next member lead, and tell it why.
     """
     why = Put(
         key=keys.build_end_reason_key(group),
-        value=encode_end_reason(RESTORE_CANDIDATE, "the backup is restored"),
+        value=encode_end_reason(RESTORE_CANDIDATE_NAME, "the backup is restored"),
         lease=lease,
     )
-    return [Delete(key=keys.build_candidate_key(group, lease, RESTORE_CANDIDATE)), why]
+    return [Delete(key=keys.build_candidate_key(group, lease, RESTORE_CANDIDATE_NAME)), why]

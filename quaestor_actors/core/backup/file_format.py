@@ -20,13 +20,13 @@ from quaestor_actors.core.peers.keys import ValueName
 
 T = TypeVar("T")
 
-FORMAT: Final = "quaestor-backup"
-VERSION: Final = 1
-FILE_PREFIX: Final = f'{{"format":"{FORMAT}",'.encode()
+FORMAT_NAME: Final = "quaestor-backup"
+FORMAT_VERSION: Final = 1
+FILE_PREFIX: Final = f'{{"format":"{FORMAT_NAME}",'.encode()
 """The first bytes of a backup file, in every version."""
 
 _PARSE_ERRORS: Final = (ValueError, LookupError, TypeError, RecursionError)
-_encode = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False).encode
+_encode_json = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False).encode
 
 
 if TYPE_CHECKING:
@@ -67,8 +67,8 @@ class UnusableBackupError(ValueError):
 def format_backup(backup: Backup) -> Iterator[bytes]:
     """Yield the lines of the file that stores a backup."""
     checksum = sha256()
-    for document in _list_documents(backup):
-        line = f"{_encode(document)}\n".encode(errors="backslashreplace")
+    for document in _iter_json_lines(backup):
+        line = f"{_encode_json(document)}\n".encode(errors="backslashreplace")
         checksum.update(line)
         yield line
     yield _format_checksum_line(checksum.hexdigest())
@@ -82,19 +82,19 @@ def parse_header(line: bytes) -> Backup:
     """
     try:
         document: _HeaderJson = json.loads(line)
-        if (version := _read_field(document, "version", int)) == VERSION:
+        if (version := _read_field(document, "version", int)) == FORMAT_VERSION:
             return Backup(
                 taken_at=_read_field(document, "taken_at", float),
                 cluster=_read_field(document, "cluster", str),
                 only_group=str(document.get("only_group", "")),
                 source_id=str(document.get("source", "")),
-                is_local=_read_field(document, "is_local", bool),
+                is_from_local_etcd=_read_field(document, "is_local", bool),
                 highest_revision=_read_field(document, "highest", int),
                 groups=frozenset(map(str, _read_field(document, "groups", list))),
             )
     except _PARSE_ERRORS as error:
         raise _build_damage_error(line, 1) from error
-    raise UnusableBackupError(f"has format {version}, and this version of quaestor reads format {VERSION}")
+    raise UnusableBackupError(f"has format {version}, and this version of quaestor reads format {FORMAT_VERSION}")
 
 
 def parse_backup(lines: Iterable[bytes]) -> Backup:
@@ -130,31 +130,31 @@ def parse_backup(lines: Iterable[bytes]) -> Backup:
         raise UnusableBackupError("is cut off: its checksum is missing")
     if line != _format_checksum_line(checksum.hexdigest()) or next(rest, None) is not None:
         raise UnusableBackupError("is damaged: it does not match its checksum")
-    return replace(header, values=values, jobs=jobs, steps=steps)
+    return replace(header, values=values, job_histories=jobs, steps=steps)
 
 
-def _list_documents(backup: Backup) -> Iterator[_HeaderJson | _ValueJson | _JobLineJson | _StepLineJson]:
+def _iter_json_lines(backup: Backup) -> Iterator[_HeaderJson | _ValueJson | _JobLineJson | _StepLineJson]:
     yield {
-        "format": FORMAT,
-        "version": VERSION,
+        "format": FORMAT_NAME,
+        "version": FORMAT_VERSION,
         "taken_at": float(backup.taken_at),
         "cluster": backup.cluster,
         "only_group": backup.only_group,
         "source": backup.source_id,
-        "is_local": backup.is_local,
+        "is_local": backup.is_from_local_etcd,
         "highest": backup.highest_revision,
         "groups": sorted(backup.groups),
     }
     for (group, state, key), value in backup.values.items():
         yield {"group": group, "state": state, "key": key, "value": value}
-    for (agent, host), record in backup.jobs.items():
+    for (agent, host), record in backup.job_histories.items():
         yield {"job": agent, "host": host, "record": format_job_record(record)}
     for agent, text in backup.steps.items():
         yield {"step": agent, "record": text}
 
 
 def _format_checksum_line(checksum: str) -> bytes:
-    return f"{_encode({'sha256': checksum})}\n".encode()
+    return f"{_encode_json({'sha256': checksum})}\n".encode()
 
 
 def _read_field(document: Mapping[str, object], name: str, kind: type[T]) -> T:

@@ -27,7 +27,7 @@ from types import MappingProxyType
 from typing import NamedTuple, assert_never
 
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.ranking import Candidate, KeyedRanking, OrderCache, OrderChange, Ranking
+from quaestor_actors.core.balancing.ranking import Candidate, KeyedRanking, Ranking, RankingCache, RankingUpdate
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.member.state import Health
 
@@ -37,12 +37,12 @@ _SHARD_COUNT = 32
 With a thousand locations, copying one shard and the tuple of shards costs a tenth of copying one large dict.
 """
 
-_HAND_OUT_GROUP_COUNT = 32
+_HAND_OUT_BUCKET_COUNT = 32
 """The number of time buckets in which the hand-outs of one lifetime are counted."""
 
 _NO_SHARES: Mapping[Location, float] = MappingProxyType({})
 
-_FULL_REPORT = LoadReport(request_capacity=1, current_requests=1)
+_FULL_LOAD_REPORT = LoadReport(request_capacity=1, current_requests=1)
 """The load report that is assumed for a location that has always been too busy to send one."""
 
 
@@ -61,14 +61,14 @@ class HandOuts(NamedTuple):
     Each bucket has the time of its first hand-out and their number. The oldest bucket comes first.
     """
 
-    groups: tuple[tuple[float, int], ...] = ()
+    time_buckets: tuple[tuple[float, int], ...] = ()
     total: int = 0
     """The number of hand-outs in all time buckets."""
 
-    def with_added(self, times: int, *, lifetime_s: float, now: float) -> HandOuts:
+    def with_new_hand_outs(self, times: int, *, lifetime_s: float, now: float) -> HandOuts:
         """Return the hand-outs with `times` new ones, and without those whose lifetime is over."""
-        groups, total = self.groups, self.total + times
-        if groups and now < groups[-1][0] + lifetime_s / _HAND_OUT_GROUP_COUNT:
+        groups, total = self.time_buckets, self.total + times
+        if groups and now < groups[-1][0] + lifetime_s / _HAND_OUT_BUCKET_COUNT:
             began_at, number = groups[-1]
             return HandOuts((*groups[:-1], (began_at, number + times)), total)
         lapsed = bisect_right(groups, (now - lifetime_s, math.inf))
@@ -79,7 +79,7 @@ class HandOuts(NamedTuple):
         """Return the hand-outs without the oldest `number` of them; none if there are fewer."""
         if number >= self.total:
             return NO_HAND_OUTS
-        left, groups = number, list(self.groups)
+        left, groups = number, list(self.time_buckets)
         while left >= groups[0][1]:
             left -= groups.pop(0)[1]
         groups[0] = groups[0][0], groups[0][1] - left
@@ -90,7 +90,7 @@ NO_HAND_OUTS = HandOuts()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LiveEntry:
+class LiveLocation:
     """One registered location with its health and load. Times are seconds of the caller's monotonic clock.
 
     The methods that run for each request or report name all fields, because `replace` takes twice as long.
@@ -102,12 +102,12 @@ class LiveEntry:
     health_detail: str = ""
     load_failure: str | None = None
     """Why the last `ReportLoad` failed; None if it succeeded or has not been called yet."""
-    candidate: Candidate | None = None
+    ranking_candidate: Candidate | None = None
     """The input for ranking the location: its last load report and the hand-outs since then.
 
     It is None unless the location serves and answers `ReportLoad`.
     """
-    busy_candidate: Candidate | None = None
+    busy_ranking_candidate: Candidate | None = None
     """The input for ranking a location that is too busy to answer, or None if it is not busy.
 
     It is used only if its service offers no other location.
@@ -117,8 +117,8 @@ class LiveEntry:
 
     `discover` can return such a location, but it cannot be ranked.
     """
-    reported_at: float | None = None
-    hand_outs: HandOuts = NO_HAND_OUTS
+    load_reported_at: float | None = None
+    pending_hand_outs: HandOuts = NO_HAND_OUTS
     """The hand-outs that the location's load report does not include yet."""
     hand_outs_at_last_poll: int = 0
     """The number of hand-outs that were pending when `ReportLoad` was last called.
@@ -129,7 +129,7 @@ class LiveEntry:
     @property
     def is_offered(self) -> bool:
         """Whether the balancer sends clients to the location."""
-        return self.candidate is not None and self.candidate.report.request_capacity > 0
+        return self.ranking_candidate is not None and self.ranking_candidate.report.request_capacity > 0
 
     @property
     def is_usable(self) -> bool:
@@ -141,7 +141,7 @@ class LiveEntry:
         """Whether the balancer sends clients to the location; `reason` says why."""
         if self.is_usable:
             return OfferStatus.OFFERED
-        awaits_load = self.health is Health.SERVING and self.candidate is None and self.load_failure is None
+        awaits_load = self.health is Health.SERVING and self.ranking_candidate is None and self.load_failure is None
         if self.health is None or awaits_load:
             return OfferStatus.PENDING
         return OfferStatus.WITHHELD
@@ -152,20 +152,20 @@ class LiveEntry:
         if self.health is None:
             return "waiting for the first health check"
         if self.health is not Health.SERVING:
-            return self.health_detail if self.busy_candidate is None else f"busy: {self.health_detail}"
+            return self.health_detail if self.busy_ranking_candidate is None else f"busy: {self.health_detail}"
         if self.reports_no_load:
             return f"DiscoverTopServices leaves it out: {self.load_failure}"
         if self.load_failure is not None:
-            return self.load_failure if self.busy_candidate is None else f"busy: {self.load_failure}"
-        if self.candidate is None:
+            return self.load_failure if self.busy_ranking_candidate is None else f"busy: {self.load_failure}"
+        if self.ranking_candidate is None:
             return "waiting for the first load report"
         return "serving" if self.is_offered else "its request capacity is 0"
 
-    def is_stale(self, max_age_s: float, *, now: float) -> bool:
+    def is_load_report_stale(self, max_age_s: float, *, now: float) -> bool:
         """Return whether the location's load report is too old to count."""
-        return self.reported_at is not None and now >= self.reported_at + max_age_s
+        return self.load_reported_at is not None and now >= self.load_reported_at + max_age_s
 
-    def with_health(self, health: Health, detail: str) -> LiveEntry:
+    def with_health(self, health: Health, detail: str) -> LiveLocation:
         """Return the entry updated with the result of a health check."""
         if health is Health.BUSY and self.health is Health.SERVING:
             # Its load report is more precise.
@@ -173,21 +173,25 @@ class LiveEntry:
         if health is Health.SERVING:
             return replace(self, health=health, health_detail=detail)
         # Drop its load report: the next process at this address may be another one.
-        busy = Candidate(location=self.registration.location, report=_FULL_REPORT) if health is Health.BUSY else None
-        return LiveEntry(registration=self.registration, health=health, health_detail=detail, busy_candidate=busy)
+        busy = (
+            Candidate(location=self.registration.location, report=_FULL_LOAD_REPORT) if health is Health.BUSY else None
+        )
+        return LiveLocation(
+            registration=self.registration, health=health, health_detail=detail, busy_ranking_candidate=busy
+        )
 
-    def with_load_requested(self) -> LiveEntry:
+    def with_load_requested(self) -> LiveLocation:
         """Return the entry updated for a `ReportLoad` call that has just begun."""
-        return replace(self, hand_outs_at_last_poll=self.candidate.handed_out if self.candidate else 0)
+        return replace(self, hand_outs_at_last_poll=self.ranking_candidate.handed_out if self.ranking_candidate else 0)
 
-    def with_report(self, report: LoadReport, *, now: float) -> LiveEntry:
+    def with_load_report(self, report: LoadReport, *, now: float) -> LiveLocation:
         """Return the entry updated with a new load report.
 
         If the report has not changed, the candidate object stays the same.
         """
         if self.health is not Health.SERVING:
             return self
-        candidate, on_their_way, asked = self.candidate, self.hand_outs, self.hand_outs_at_last_poll
+        candidate, on_their_way, asked = self.ranking_candidate, self.pending_hand_outs, self.hand_outs_at_last_poll
         if candidate is None:
             candidate = Candidate(location=self.registration.location, report=report)
         elif candidate.report != report:
@@ -200,13 +204,13 @@ class LiveEntry:
                 last_handed_out_at=candidate.last_handed_out_at,
             )
         # An unchanged report: the clients of the hand-outs have not reached the worker yet.
-        return LiveEntry(
+        return LiveLocation(
             registration=self.registration,
             health=self.health,
             health_detail=self.health_detail,
-            candidate=candidate,
-            reported_at=now,
-            hand_outs=on_their_way,
+            ranking_candidate=candidate,
+            load_reported_at=now,
+            pending_hand_outs=on_their_way,
             hand_outs_at_last_poll=asked,
         )
 
@@ -217,7 +221,7 @@ class LiveEntry:
         # Any change may mean that they arrived, but the answer cannot include hand-outs made after the call.
         return self.hand_outs_at_last_poll
 
-    def build_order_change(self, now: float, *, hand_out_lifetime_s: float, report_max_age_s: float) -> OrderChange:
+    def build_ranking_update(self, now: float, *, hand_out_lifetime_s: float, report_max_age_s: float) -> RankingUpdate:
         """Return the location's current ranking candidate, and the time until which it stays valid.
 
         Args:
@@ -225,40 +229,40 @@ class LiveEntry:
             hand_out_lifetime_s: Hand-outs stop counting as requests this long after the last one.
             report_max_age_s: A report older than this does not count.
         """
-        location, candidate = self.registration.location, self.candidate
-        if candidate is None or self.reported_at is None or candidate.report.request_capacity == 0:
-            return OrderChange(location, None)
+        location, candidate = self.registration.location, self.ranking_candidate
+        if candidate is None or self.load_reported_at is None or candidate.report.request_capacity == 0:
+            return RankingUpdate(location, None)
         valid_until = math.inf
-        if self.hand_outs.groups:
+        if self.pending_hand_outs.time_buckets:
             # Earlier hand-outs expire at the next hand-out: each expiry moves the candidate in the order, which is
             # slow.
-            valid_until = self.hand_outs.groups[-1][0] + hand_out_lifetime_s
+            valid_until = self.pending_hand_outs.time_buckets[-1][0] + hand_out_lifetime_s
             if now >= valid_until:
                 candidate, valid_until = replace(candidate, handed_out=0), math.inf
-        stale_at = self.reported_at + report_max_age_s
+        stale_at = self.load_reported_at + report_max_age_s
         if now < stale_at:
-            return OrderChange(location, candidate, min(valid_until, stale_at))
-        return OrderChange(location, replace(candidate, is_stale=True), valid_until)
+            return RankingUpdate(location, candidate, min(valid_until, stale_at))
+        return RankingUpdate(location, replace(candidate, is_stale=True), valid_until)
 
-    def with_load_failure(self, reason: str, *, is_busy: bool = False, is_refusal: bool = False) -> LiveEntry:
+    def with_load_failure(self, reason: str, *, is_busy: bool = False, is_refusal: bool = False) -> LiveLocation:
         """Return the entry updated with a failed `ReportLoad` call.
 
         The location is busy, refuses the call, or does not answer.
         """
         if self.health is not Health.SERVING:
             return self
-        busy_candidate = self.candidate if self.is_offered else self.busy_candidate
+        busy_candidate = self.ranking_candidate if self.is_offered else self.busy_ranking_candidate
         return replace(
             self,
-            candidate=None,
-            busy_candidate=busy_candidate if is_busy else None,
+            ranking_candidate=None,
+            busy_ranking_candidate=busy_candidate if is_busy else None,
             load_failure=reason,
             reports_no_load=is_refusal,
-            hand_outs=NO_HAND_OUTS,
+            pending_hand_outs=NO_HAND_OUTS,
             hand_outs_at_last_poll=0,
         )
 
-    def with_hand_outs(self, times: int, *, lifetime_s: float, now: float) -> LiveEntry:
+    def with_hand_outs(self, times: int, *, lifetime_s: float, now: float) -> LiveLocation:
         """Return the entry after clients were sent to the location, which must be offered or busy.
 
         Args:
@@ -266,23 +270,23 @@ class LiveEntry:
             lifetime_s: Hand-outs older than this are dropped: their clients never came.
             now: Seconds of the monotonic clock.
         """
-        hand_outs = self.hand_outs.with_added(times, lifetime_s=lifetime_s, now=now)
-        lapsed = self.hand_outs.total + times - hand_outs.total
-        candidate, busy_candidate = self.candidate, self.busy_candidate
+        hand_outs = self.pending_hand_outs.with_new_hand_outs(times, lifetime_s=lifetime_s, now=now)
+        lapsed = self.pending_hand_outs.total + times - hand_outs.total
+        candidate, busy_candidate = self.ranking_candidate, self.busy_ranking_candidate
         if candidate is not None:
             candidate = candidate.handed_out_to(hand_outs.total, now=now)
         elif busy_candidate is not None:
             busy_candidate = busy_candidate.handed_out_to(hand_outs.total, now=now)
         # Not replace(), which takes three times as long: this runs for each request.
-        return LiveEntry(
+        return LiveLocation(
             registration=self.registration,
             health=self.health,
             health_detail=self.health_detail,
             load_failure=self.load_failure,
-            candidate=candidate,
-            busy_candidate=busy_candidate,
-            reported_at=self.reported_at,
-            hand_outs=hand_outs,
+            ranking_candidate=candidate,
+            busy_ranking_candidate=busy_candidate,
+            load_reported_at=self.load_reported_at,
+            pending_hand_outs=hand_outs,
             # Expired hand-outs must not be subtracted twice.
             hand_outs_at_last_poll=max(self.hand_outs_at_last_poll - lapsed, 0),
         )
@@ -295,26 +299,30 @@ class ServiceLocations:
     A changed copy shares all unchanged shards with the original.
     """
 
-    shards: tuple[Mapping[Location, LiveEntry], ...] = ({},) * _SHARD_COUNT
+    shards: tuple[Mapping[Location, LiveLocation], ...] = ({},) * _SHARD_COUNT
     """The entries, split into shards. The hash of a location selects its shard."""
-    order_cache: OrderCache = field(default=OrderCache(), compare=False)
+    order_cache: RankingCache = field(default=RankingCache(), compare=False)
 
     def __iter__(self) -> Iterator[Location]:
         return chain.from_iterable(self.shards)
 
-    def __getitem__(self, location: Location) -> LiveEntry:
+    def __getitem__(self, location: Location) -> LiveLocation:
         return self.shards[hash(location) % _SHARD_COUNT][location]
 
-    def get(self, location: Location) -> LiveEntry | None:
+    def get(self, location: Location) -> LiveLocation | None:
         """Return the entry of the location, or None."""
         return self.shards[hash(location) % _SHARD_COUNT].get(location)
 
-    def iter_entries(self) -> Iterator[LiveEntry]:
+    def iter_entries(self) -> Iterator[LiveLocation]:
         """Yield every entry."""
         return chain.from_iterable(shard.values() for shard in self.shards)
 
     def with_entries(
-        self, entries: Iterable[LiveEntry], *, reranked: Collection[Location], order_cache: OrderCache | None = None
+        self,
+        entries: Iterable[LiveLocation],
+        *,
+        reranked: Collection[Location],
+        order_cache: RankingCache | None = None,
     ) -> ServiceLocations:
         """Return a copy in which the entries of some locations are added or replaced.
 
@@ -323,48 +331,49 @@ class ServiceLocations:
             reranked: Locations whose place in a ranking may have changed.
             order_cache: Replaces the current order cache; None keeps it.
         """
-        changed: dict[int, dict[Location, LiveEntry]] = {}
+        changed: dict[int, dict[Location, LiveLocation]] = {}
         for entry in entries:
             location = entry.registration.location
             _copy_shard_on_write(changed, self.shards, location)[location] = entry
         return ServiceLocations(
             shards=_replace_shards(self.shards, changed),
-            order_cache=(order_cache or self.order_cache).with_outdated(reranked),
+            order_cache=(order_cache or self.order_cache).with_outdated_locations(reranked),
         )
 
     def remove_locations(self, locations: Collection[Location]) -> ServiceLocations:
         """Return a copy without these locations, all of which must be in it."""
-        changed: dict[int, dict[Location, LiveEntry]] = {}
+        changed: dict[int, dict[Location, LiveLocation]] = {}
         for location in locations:
             del _copy_shard_on_write(changed, self.shards, location)[location]
         return ServiceLocations(
-            shards=_replace_shards(self.shards, changed), order_cache=self.order_cache.with_outdated(locations)
+            shards=_replace_shards(self.shards, changed),
+            order_cache=self.order_cache.with_outdated_locations(locations),
         )
 
-    def with_all_entries_replaced(self, entries: Mapping[Location, LiveEntry]) -> ServiceLocations:
+    def with_all_entries_replaced(self, entries: Mapping[Location, LiveLocation]) -> ServiceLocations:
         """Return a copy with exactly these entries, or this object if nothing has changed."""
         changed = [each for each in {*self, *entries} if self.get(each) is not entries.get(each)]
         if not changed:
             return self
-        shards: list[dict[Location, LiveEntry]] = [{} for _ in range(_SHARD_COUNT)]
+        shards: list[dict[Location, LiveLocation]] = [{} for _ in range(_SHARD_COUNT)]
         for location, entry in entries.items():
             shards[hash(location) % _SHARD_COUNT][location] = entry
-        return ServiceLocations(shards=tuple(shards), order_cache=self.order_cache.with_outdated(changed))
+        return ServiceLocations(shards=tuple(shards), order_cache=self.order_cache.with_outdated_locations(changed))
 
 
-_Shards = tuple[Mapping[Location, LiveEntry], ...]
+_Shards = tuple[Mapping[Location, LiveLocation], ...]
 
 
 def _copy_shard_on_write(
-    changed: dict[int, dict[Location, LiveEntry]], shards: _Shards, location: Location
-) -> dict[Location, LiveEntry]:
+    changed: dict[int, dict[Location, LiveLocation]], shards: _Shards, location: Location
+) -> dict[Location, LiveLocation]:
     index = hash(location) % _SHARD_COUNT
     if index not in changed:
         changed[index] = dict(shards[index])
     return changed[index]
 
 
-def _replace_shards(shards: _Shards, changed: Mapping[int, Mapping[Location, LiveEntry]]) -> _Shards:
+def _replace_shards(shards: _Shards, changed: Mapping[int, Mapping[Location, LiveLocation]]) -> _Shards:
     result = list(shards)
     for index, shard in changed.items():
         result[index] = shard
@@ -387,12 +396,12 @@ class LiveView:
     """The age in seconds at which a load report is stale, and the location's load counts as unknown."""
     services: Mapping[tuple[str, str], ServiceLocations] = field(default_factory=dict)
 
-    def iter_entries(self) -> Iterator[LiveEntry]:
+    def iter_entries(self) -> Iterator[LiveLocation]:
         """Yield every entry, service by service."""
         for service in self.services.values():
             yield from service.iter_entries()
 
-    def find_entry(self, registration: Registration) -> LiveEntry | None:
+    def find_entry(self, registration: Registration) -> LiveLocation | None:
         """Return the entry with exactly this location and incarnation, or None if there is none."""
         entry = self.services.get(get_service_key(registration.location), _NO_LOCATIONS).get(registration.location)
         return entry if entry is not None and entry.registration == registration else None
@@ -431,7 +440,7 @@ class HealthChanged:
     registration: Registration
     health: Health
     detail: str
-    is_unknown: bool = False
+    is_health_unknown: bool = False
     """Whether the server answers, but does not report its health."""
 
 
@@ -461,7 +470,7 @@ class LoadRequestFailed:
     reason: str
     is_busy: bool = False
     """Whether the server is alive, but too busy to answer."""
-    is_refusal: bool = False
+    reports_no_load: bool = False
     """Whether the server is alive, but does not report its load."""
 
 
@@ -532,18 +541,20 @@ def decide(view: LiveView, event: Event, *, now: float) -> tuple[LiveView, tuple
         case HealthChanged():
             # A server without health reports counts as serving if a supervisor has registered it, because the
             # supervisor does that only while it serves. A static registration proves nothing.
-            serves = event.is_unknown and not event.registration.is_static
+            serves = event.is_health_unknown and not event.registration.is_static
             after = before.with_health(Health.SERVING if serves else event.health, event.detail)
         case LoadRequested():
             after = before.with_load_requested()
         case LoadReported():
-            after = before.with_report(event.report, now=now)
+            after = before.with_load_report(event.report, now=now)
         case LoadRequestFailed():
-            after = before.with_load_failure(event.reason, is_busy=event.is_busy, is_refusal=event.is_refusal)
+            after = before.with_load_failure(event.reason, is_busy=event.is_busy, is_refusal=event.reports_no_load)
         case _:
             assert_never(event)
     # Most reports repeat the last one. They do not change the order, unless the last one was already too old.
-    is_renewal = before.candidate is after.candidate and not before.is_stale(view.load_report_max_age_s, now=now)
+    is_renewal = before.ranking_candidate is after.ranking_candidate and not before.is_load_report_stale(
+        view.load_report_max_age_s, now=now
+    )
     location = event.registration.location
     key = get_service_key(location)
     service = view.services[key].with_entries((after,), reranked=() if is_renewal else (location,))
@@ -576,17 +587,17 @@ def discover(
     return tuple(locations[: max_count or None])
 
 
-def list_usable_entries(view: LiveView, *, scope: str, service_name: str) -> list[LiveEntry]:
+def list_usable_entries(view: LiveView, *, scope: str, service_name: str) -> list[LiveLocation]:
     """Return the locations of a service to which clients may be sent, or its busy ones if there are none.
 
     They are in no particular order.
     """
     entries = list(view.services.get((scope, service_name), _NO_LOCATIONS).iter_entries())
     usable = [each for each in entries if each.is_usable]
-    return usable or [each for each in entries if each.busy_candidate is not None]
+    return usable or [each for each in entries if each.busy_ranking_candidate is not None]
 
 
-def is_last_usable(view: LiveView, registration: Registration) -> bool:
+def is_last_usable_location(view: LiveView, registration: Registration) -> bool:
     """Return whether this is the only location of its service to which clients are sent."""
     entry = view.find_entry(registration)
     if entry is None or not entry.is_usable:
@@ -597,7 +608,7 @@ def is_last_usable(view: LiveView, registration: Registration) -> bool:
     return not any(each.is_usable for each in others)
 
 
-def select_majority_transport(entries: Sequence[LiveEntry]) -> Sequence[LiveEntry]:
+def select_majority_tls_mode(entries: Sequence[LiveLocation]) -> Sequence[LiveLocation]:
     """Return the entries that use the same transport as the majority: TLS or plain text.
 
     A client of xDS has one kind of connection for a service. While a service changes its kind, the others have to wait.
@@ -644,12 +655,12 @@ def discover_top(
     if service is None:
         return (), view
     memory = service.order_cache
-    find_change = partial(_build_order_change, view, service, now=now)
+    find_change = partial(_build_ranking_update, view, service, now=now)
     count = max_count and max_count + len(shares)
     # For all locations, sorting is faster: the kept order would have to move every one of them afterwards.
     if max_count and isinstance(ranking, KeyedRanking):
-        memory, order = memory.refresh_order(ranking, service, find_change, now=now)
-        best: Sequence[Candidate] = order.list_best(count, now=now)
+        memory, order = memory.refresh_ranking(ranking, service, find_change, now=now)
+        best: Sequence[Candidate] = order.list_best_candidates(count, now=now)
     else:
         candidates = [change.candidate for change in map(find_change, service) if change.candidate is not None]
         best = ranking.rank(candidates, now=now)[: count or None]
@@ -683,15 +694,19 @@ def record_remote_hand_outs(view: LiveView, locations: Sequence[Location], *, no
 
 def _list_busy_candidates(service: ServiceLocations) -> list[Candidate]:
     """Return the locations that are too busy to report their load, with their last reports."""
-    return [entry.busy_candidate for entry in service.iter_entries() if entry.busy_candidate is not None]
+    return [
+        entry.busy_ranking_candidate for entry in service.iter_entries() if entry.busy_ranking_candidate is not None
+    ]
 
 
-def _build_order_change(view: LiveView, service: ServiceLocations, location: Location, *, now: float) -> OrderChange:
+def _build_ranking_update(
+    view: LiveView, service: ServiceLocations, location: Location, *, now: float
+) -> RankingUpdate:
     """Return a location's current ranking candidate, and the time until which it stays valid."""
     entry = service.get(location)
     if entry is None:
-        return OrderChange(location, None)
-    return entry.build_order_change(
+        return RankingUpdate(location, None)
+    return entry.build_ranking_update(
         now, hand_out_lifetime_s=view.hand_out_lifetime_s, report_max_age_s=view.load_report_max_age_s
     )
 
@@ -705,12 +720,12 @@ def _replace_all_locations(view: LiveView, event: LocationsChanged) -> tuple[Liv
         successor = wanted.get(entry.registration.location)
         if successor != entry.registration:
             effects += _list_removal_effects(entry, successor)
-    entries: dict[tuple[str, str], dict[Location, LiveEntry]] = {}
+    entries: dict[tuple[str, str], dict[Location, LiveLocation]] = {}
     for location, registration in wanted.items():
         known = view.find_entry(registration)
         if known is None:
             effects.append(ConnectLocation(registration=registration))
-        entries.setdefault(get_service_key(location), {})[location] = known or LiveEntry(registration=registration)
+        entries.setdefault(get_service_key(location), {})[location] = known or LiveLocation(registration=registration)
     services = {
         key: view.services.get(key, _NO_LOCATIONS).with_all_entries_replaced(wanted_here)
         for key, wanted_here in entries.items()
@@ -736,7 +751,7 @@ def _update_locations(view: LiveView, event: LocationsUpdated) -> tuple[LiveView
             effect for entry in replaced for effect in _list_removal_effects(entry, new[entry.registration.location])
         ]
         effects += [ConnectLocation(registration=new[location]) for location in locations]
-        entries = [LiveEntry(registration=new[location]) for location in locations]
+        entries = [LiveLocation(registration=new[location]) for location in locations]
         services[key] = service.with_entries(entries, reranked=locations)
     kept = {key: service for key, service in services.items() if any(service)}
     return replace(view, services=kept), tuple(effects)
@@ -749,7 +764,7 @@ def _group_by_service(locations: Iterable[Location]) -> dict[tuple[str, str], li
     return found
 
 
-def _list_removal_effects(entry: LiveEntry, successor: Registration | None) -> Iterator[Effect]:
+def _list_removal_effects(entry: LiveLocation, successor: Registration | None) -> Iterator[Effect]:
     registration = entry.registration
     if entry.is_usable:
         reason = "no longer registered" if successor is None else "replaced by a newer incarnation"
@@ -757,7 +772,7 @@ def _list_removal_effects(entry: LiveEntry, successor: Registration | None) -> I
     yield DisconnectLocation(registration=registration)
 
 
-def _list_transition_effects(before: LiveEntry, after: LiveEntry) -> tuple[Effect, ...]:
+def _list_transition_effects(before: LiveLocation, after: LiveLocation) -> tuple[Effect, ...]:
     registration = after.registration
     effects: list[Effect] = []
     was_serving, serves = before.health is Health.SERVING, after.health is Health.SERVING
@@ -779,7 +794,7 @@ def _with_hand_outs(
     locations: Sequence[Location],
     *,
     now: float,
-    memory: OrderCache | None = None,
+    memory: RankingCache | None = None,
 ) -> LiveView:
     lifetime_s = view.hand_out_lifetime_s
     times = dict.fromkeys(locations, 1) if len(locations) == 1 else Counter(locations)

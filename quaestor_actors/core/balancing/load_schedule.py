@@ -18,37 +18,37 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Generic, TypeVar
 
-DEMAND_WINDOW_S = 3.0
+CLIENT_DEMAND_WINDOW_S = 3.0
 """The seconds after a client's last request during which loads are kept fresh."""
 
-BUSY_CALLS_PER_S = 500
-IDLE_CALLS_PER_S = 200
+MAX_BUSY_POLLS_PER_S = 500
+MAX_IDLE_POLLS_PER_S = 200
 """The maximum load calls per second to all locations together, while no client asks for locations.
 
 With too many locations for these rates, the polling period grows. Urgent calls always have the higher limit.
 """
 
-MAX_CATCH_UP_S = 0.02
+MAX_POLL_CATCH_UP_S = 0.02
 """The maximum timer delay in seconds for which missed load calls are made up.
 
 Timers fire late, by a millisecond or more.
 """
 
-BUSY_PERIOD_S = 0.1
-IDLE_PERIOD_S = 2.0
+BUSY_POLL_INTERVAL_S = 0.1
+IDLE_POLL_INTERVAL_S = 2.0
 """The seconds between two load polls of an unwatchable location, while no client asks for locations."""
 
-BUSY_SILENCE_S = 1.0
+BUSY_SILENCE_TIMEOUT_S = 1.0
 """The seconds without a load report after which a watched location is polled, while clients ask.
 
 Such a location may hang.
 """
 
-IDLE_SILENCE_S = 2.0
+IDLE_SILENCE_TIMEOUT_S = 2.0
 """The seconds without a load report after which a watched location is polled, while no client asks."""
 
-BUSY_SILENT_CALLS_PER_S = 10
-IDLE_SILENT_CALLS_PER_S = 5
+BUSY_SILENT_WATCH_POLLS_PER_S = 10
+IDLE_SILENT_WATCH_POLLS_PER_S = 5
 """The maximum polls per second of watched locations that send no reports, while no client asks.
 
 Idle locations are silent, and polling a thousand of them every second would take a whole CPU. Their repeated reports
@@ -58,22 +58,22 @@ Idle locations are silent, and polling a thousand of them every second would tak
 FIRST_REPORT_TIMEOUT_S = 1.0
 """The seconds after which a location is polled if it neither refuses the watch nor sends a report."""
 
-SUSPECT_CALLS_PER_S = 10
+SUSPECTED_HANG_POLLS_PER_S = 10
 """The maximum polls per second of watched locations that send no report after a hand-out.
 
 There are few such locations: those that hang, and those whose client never came.
 """
 
-HUNG_RETRY_DELAY_S = 0.02
+HUNG_LOCATION_POLL_DELAY_S = 0.02
 """The seconds before a hung location is polled again.
 
 The delay is short, so that a location that recovers is offered again at once.
 """
 
-RETRY_DELAYS_S = (0.1, 1.0, 5.0)
+WATCH_RETRY_DELAYS_S = (0.1, 1.0, 5.0)
 """The delays before the first, the second and every further new attempt to watch a location."""
 
-CROWDED_RETRY_DELAY_S = 60.0
+WATCHER_LIMIT_RETRY_DELAY_S = 60.0
 """The delay before another attempt to watch a location that has too many watchers."""
 
 Key = TypeVar("Key", bound=Hashable)
@@ -135,13 +135,13 @@ class MarkLoadUnknown(Generic[Key]):
     reason: str
     is_busy: bool = False
     """Whether the location is alive, but too busy to report its load."""
-    is_refusal: bool = False
+    reports_no_load: bool = False
     """Whether the location is alive, but does not report its load."""
 
 
 @dataclass(frozen=True, slots=True)
 class WakeUp:
-    """The effect that sets the timer at which the owner calls `LoadSchedule.wake`.
+    """The effect that sets the timer at which the owner calls `LoadSchedule.on_wake_up`.
 
     It replaces any earlier `WakeUp`.
     """
@@ -155,7 +155,15 @@ Effect = WatchLoad[Key] | PollLoad[Key] | MarkLoadUnknown[Key] | WakeUp
 class _CallQueue(Generic[Key]):
     """A rate-limited FIFO queue of locations that wait for a `WatchLoad` or `ReportLoad` call."""
 
-    __slots__ = ("busy_gap_s", "busy_s", "called_at", "enqueued_at", "idle_gap_s", "idle_s", "is_for_watching")
+    __slots__ = (
+        "busy_call_interval_s",
+        "busy_wait_s",
+        "enqueued_at",
+        "idle_call_interval_s",
+        "idle_wait_s",
+        "is_for_watching",
+        "last_call_at",
+    )
 
     def __init__(
         self,
@@ -175,13 +183,13 @@ class _CallQueue(Generic[Key]):
             idle_calls_per_s: The same while no client asks.
             is_for_watching: The locations wait for `WatchLoad`, not for `ReportLoad`.
         """
-        self.busy_s = busy_s
-        self.idle_s = busy_s if idle_s is None else idle_s
-        self.busy_gap_s = 1 / busy_calls_per_s
-        self.idle_gap_s = 1 / idle_calls_per_s
+        self.busy_wait_s = busy_s
+        self.idle_wait_s = busy_s if idle_s is None else idle_s
+        self.busy_call_interval_s = 1 / busy_calls_per_s
+        self.idle_call_interval_s = 1 / idle_calls_per_s
         self.is_for_watching = is_for_watching
         self.enqueued_at: OrderedDict[Key, float] = OrderedDict()
-        self.called_at = -math.inf
+        self.last_call_at = -math.inf
 
 
 class _LoadWatchState(StrEnum):
@@ -209,9 +217,9 @@ class _ScheduledLocation(Generic[Key]):
     """The time at which the pending `ReportLoad` call began, or None if there is none."""
     last_report_at: float = 0.0
     """When the watch last delivered a report."""
-    watched_at: float = 0.0
+    watch_started_at: float = 0.0
     """When `WatchLoad` was last called."""
-    retries: int = 0
+    watch_retry_count: int = 0
 
 
 class LoadSchedule(Generic[Key]):
@@ -226,34 +234,38 @@ class LoadSchedule(Generic[Key]):
     def __init__(self) -> None:
         """Create an empty schedule, with no locations and no recent client requests."""
         self._locations: dict[Key, _ScheduledLocation[Key]] = {}
-        self._new_queue = _CallQueue[Key](0.0, is_for_watching=True)
-        self._opening_queue = _CallQueue[Key](FIRST_REPORT_TIMEOUT_S)
-        self._immediate_queue = _CallQueue[Key](0.0)
-        self._routine_queue = _CallQueue[Key](BUSY_PERIOD_S, idle_s=IDLE_PERIOD_S)
-        self._silent_queue = _CallQueue[Key](
-            BUSY_SILENCE_S,
-            idle_s=IDLE_SILENCE_S,
-            busy_calls_per_s=BUSY_SILENT_CALLS_PER_S,
-            idle_calls_per_s=IDLE_SILENT_CALLS_PER_S,
+        self._first_watch_queue = _CallQueue[Key](0.0, is_for_watching=True)
+        self._first_report_queue = _CallQueue[Key](FIRST_REPORT_TIMEOUT_S)
+        self._immediate_poll_queue = _CallQueue[Key](0.0)
+        self._periodic_poll_queue = _CallQueue[Key](BUSY_POLL_INTERVAL_S, idle_s=IDLE_POLL_INTERVAL_S)
+        self._silent_watch_queue = _CallQueue[Key](
+            BUSY_SILENCE_TIMEOUT_S,
+            idle_s=IDLE_SILENCE_TIMEOUT_S,
+            busy_calls_per_s=BUSY_SILENT_WATCH_POLLS_PER_S,
+            idle_calls_per_s=IDLE_SILENT_WATCH_POLLS_PER_S,
         )
-        self._suspect_queue = _CallQueue[Key](
-            BUSY_SILENCE_S, busy_calls_per_s=SUSPECT_CALLS_PER_S, idle_calls_per_s=SUSPECT_CALLS_PER_S
+        self._suspected_hang_queue = _CallQueue[Key](
+            BUSY_SILENCE_TIMEOUT_S,
+            busy_calls_per_s=SUSPECTED_HANG_POLLS_PER_S,
+            idle_calls_per_s=SUSPECTED_HANG_POLLS_PER_S,
         )
-        self._hung_queue = _CallQueue[Key](HUNG_RETRY_DELAY_S)
-        self._retry_queues = tuple(_CallQueue[Key](delay_s, is_for_watching=True) for delay_s in RETRY_DELAYS_S)
-        self._crowded_queue = _CallQueue[Key](CROWDED_RETRY_DELAY_S, is_for_watching=True)
-        watched = (self._suspect_queue, self._silent_queue)
+        self._hung_location_queue = _CallQueue[Key](HUNG_LOCATION_POLL_DELAY_S)
+        self._watch_retry_queues = tuple(
+            _CallQueue[Key](delay_s, is_for_watching=True) for delay_s in WATCH_RETRY_DELAYS_S
+        )
+        self._watcher_limit_queue = _CallQueue[Key](WATCHER_LIMIT_RETRY_DELAY_S, is_for_watching=True)
+        watched = (self._suspected_hang_queue, self._silent_watch_queue)
         unwatched = (
-            self._new_queue,
-            self._immediate_queue,
-            self._opening_queue,
-            self._routine_queue,
-            self._hung_queue,
-            self._crowded_queue,
+            self._first_watch_queue,
+            self._immediate_poll_queue,
+            self._first_report_queue,
+            self._periodic_poll_queue,
+            self._hung_location_queue,
+            self._watcher_limit_queue,
         )
         # The queue that was served longest ago comes first.
-        self._queues = [*unwatched, *watched, *self._retry_queues]
-        self._demand_until = -math.inf
+        self._queues = [*unwatched, *watched, *self._watch_retry_queues]
+        self._client_demand_ends_at = -math.inf
         self._last_call_at = -math.inf
         self._wake_at: float | None = None
 
@@ -262,9 +274,9 @@ class LoadSchedule(Generic[Key]):
         self.stop_monitoring(key)
         location = self._locations[key] = _ScheduledLocation[Key]()
         if is_watchable:
-            self._enqueue_watch(key, location, self._new_queue, now=now)
+            self._enqueue_watch(key, location, self._first_watch_queue, now=now)
         else:
-            self._enqueue_poll(key, location, self._immediate_queue, now=now)
+            self._enqueue_poll(key, location, self._immediate_poll_queue, now=now)
         return self._schedule_due_calls(now)
 
     def stop_monitoring(self, key: Key) -> None:
@@ -276,14 +288,14 @@ class LoadSchedule(Generic[Key]):
 
     def record_demand(self, *, now: float) -> list[Effect[Key]]:
         """Record that a client has asked for the best locations, so their loads must be fresh from now on."""
-        was_busy = now < self._demand_until
-        self._demand_until = now + DEMAND_WINDOW_S
+        was_busy = now < self._client_demand_ends_at
+        self._client_demand_ends_at = now + CLIENT_DEMAND_WINDOW_S
         return [] if was_busy else self._schedule_due_calls(now)
 
-    def wake(self, *, now: float) -> list[Effect[Key]]:
+    def on_wake_up(self, *, now: float) -> list[Effect[Key]]:
         """Handle the timer of the last `WakeUp`, and return the load calls that are due."""
         planned, self._wake_at = self._wake_at, None
-        return self._schedule_due_calls(now, late_s=0.0 if planned is None else min(now - planned, MAX_CATCH_UP_S))
+        return self._schedule_due_calls(now, late_s=0.0 if planned is None else min(now - planned, MAX_POLL_CATCH_UP_S))
 
     def on_load_reported(self, key: Key, *, now: float) -> None:
         """Record that a watched location has sent a load report.
@@ -296,13 +308,13 @@ class LoadSchedule(Generic[Key]):
         location.state = _LoadWatchState.WATCHED
         location.last_report_at = now
         if location.poll_started_at is None:
-            self._enqueue_poll(key, location, self._silent_queue, now=now)
+            self._enqueue_poll(key, location, self._silent_watch_queue, now=now)
 
     def on_hand_out(self, key: Key, *, now: float) -> None:
         """Record that a client was sent to the location, which should report soon if it is watched."""
         location = self._locations.get(key)
-        if location is not None and location.poll_queue is self._silent_queue:
-            self._enqueue_poll(key, location, self._suspect_queue, now=now)
+        if location is not None and location.poll_queue is self._silent_watch_queue:
+            self._enqueue_poll(key, location, self._suspected_hang_queue, now=now)
 
     def on_watch_ended(self, key: Key, end: WatchEndReason, *, reason: str, now: float) -> list[Effect[Key]]:
         """Handle a watch that has ended or could not begin; `reason` is for users."""
@@ -315,7 +327,7 @@ class LoadSchedule(Generic[Key]):
             case WatchEndReason.UNKNOWN:
                 self._poll_soon(key, location, now=now)
             case WatchEndReason.CROWDED:
-                self._enqueue_watch(key, location, self._crowded_queue, now=now)
+                self._enqueue_watch(key, location, self._watcher_limit_queue, now=now)
                 self._poll_soon(key, location, now=now)
             case WatchEndReason.BROKEN:
                 self._schedule_watch_retry(key, location, now=now)
@@ -324,7 +336,7 @@ class LoadSchedule(Generic[Key]):
                 location.state = _LoadWatchState.UNMONITORED
                 self._schedule_watch_retry(key, location, now=now)
                 self._enqueue_poll(key, location, None, now=now)
-                effects.append(MarkLoadUnknown(key, reason, is_refusal=True))
+                effects.append(MarkLoadUnknown(key, reason, reports_no_load=True))
         return effects + self._schedule_due_calls(now)
 
     def on_poll_ended(
@@ -348,7 +360,7 @@ class LoadSchedule(Generic[Key]):
         )
         if is_silent or (answer in _RESULTS_WITHOUT_LOAD and location.state is not _LoadWatchState.WATCHED):
             is_refusal = answer is LoadPollResult.REFUSAL and not is_busy
-            effects.append(MarkLoadUnknown(key, reason, is_busy=is_busy, is_refusal=is_refusal))
+            effects.append(MarkLoadUnknown(key, reason, is_busy=is_busy, reports_no_load=is_refusal))
         location.poll_started_at = None
         self._enqueue_poll(key, location, self._choose_next_queue(location, is_silent=is_silent), now=now)
         return effects + self._schedule_due_calls(now)
@@ -365,20 +377,20 @@ class LoadSchedule(Generic[Key]):
         if location.state is _LoadWatchState.UNMONITORED:
             return None
         if is_silent:
-            return self._hung_queue
-        return self._silent_queue if location.state is _LoadWatchState.WATCHED else self._routine_queue
+            return self._hung_location_queue
+        return self._silent_watch_queue if location.state is _LoadWatchState.WATCHED else self._periodic_poll_queue
 
     def _poll_soon(self, key: Key, location: _ScheduledLocation[Key], *, now: float) -> None:
         if location.poll_started_at is None:
-            self._enqueue_poll(key, location, self._immediate_queue, now=now)
+            self._enqueue_poll(key, location, self._immediate_poll_queue, now=now)
 
     def _schedule_watch_retry(self, key: Key, location: _ScheduledLocation[Key], *, now: float) -> None:
         """Schedule another attempt to watch the location. The delay grows with each failure in short succession."""
-        if now - location.watched_at > RETRY_DELAYS_S[-1]:
-            location.retries = 0
-        delay_index = min(location.retries, len(self._retry_queues) - 1)
-        location.retries += 1
-        self._enqueue_watch(key, location, self._retry_queues[delay_index], now=now)
+        if now - location.watch_started_at > WATCH_RETRY_DELAYS_S[-1]:
+            location.watch_retry_count = 0
+        delay_index = min(location.watch_retry_count, len(self._watch_retry_queues) - 1)
+        location.watch_retry_count += 1
+        self._enqueue_watch(key, location, self._watch_retry_queues[delay_index], now=now)
 
     def _enqueue_poll(
         self, key: Key, location: _ScheduledLocation[Key], queue: _CallQueue[Key] | None, *, now: float
@@ -407,9 +419,9 @@ class LoadSchedule(Generic[Key]):
             late_s: How late this is. Calls that were possible within that time are made as well.
         """
         effects = list[Effect[Key]]()
-        is_busy = now < self._demand_until
-        is_urgent = is_busy or bool(self._new_queue.enqueued_at) or bool(self._immediate_queue.enqueued_at)
-        gap_s = 1 / (BUSY_CALLS_PER_S if is_urgent else IDLE_CALLS_PER_S)
+        is_busy = now < self._client_demand_ends_at
+        is_urgent = is_busy or bool(self._first_watch_queue.enqueued_at) or bool(self._immediate_poll_queue.enqueued_at)
+        gap_s = 1 / (MAX_BUSY_POLLS_PER_S if is_urgent else MAX_IDLE_POLLS_PER_S)
         at = now - late_s
         while (at := max(at, self._last_call_at + gap_s)) <= now:
             queue = next(
@@ -431,7 +443,7 @@ class LoadSchedule(Generic[Key]):
     def _dequeue_call(self, queue: _CallQueue[Key], *, now: float) -> Effect[Key]:
         self._queues.remove(queue)
         self._queues.append(queue)
-        queue.called_at = now
+        queue.last_call_at = now
         key, _ = queue.enqueued_at.popitem(last=False)
         location = self._locations[key]
         if not queue.is_for_watching:
@@ -439,18 +451,18 @@ class LoadSchedule(Generic[Key]):
             location.poll_started_at = now
             return PollLoad(key)
         location.watch_queue = None
-        location.watched_at = now
+        location.watch_started_at = now
         location.state = _LoadWatchState.OPENING
         if location.poll_queue is None and location.poll_started_at is None:
-            self._enqueue_poll(key, location, self._opening_queue, now=now)
+            self._enqueue_poll(key, location, self._first_report_queue, now=now)
         return WatchLoad(key)
 
 
 def _compute_due_time(queue: _CallQueue[Key], is_busy: bool) -> float | None:  # noqa: FBT001 - called for each queue at each event
     for since in queue.enqueued_at.values():
         if is_busy:
-            return max(since + queue.busy_s, queue.called_at + queue.busy_gap_s)
-        return max(since + queue.idle_s, queue.called_at + queue.idle_gap_s)
+            return max(since + queue.busy_wait_s, queue.last_call_at + queue.busy_call_interval_s)
+        return max(since + queue.idle_wait_s, queue.last_call_at + queue.idle_call_interval_s)
     return None
 
 

@@ -10,27 +10,39 @@ from collections.abc import Callable, Container, Iterator, Sequence
 from dataclasses import dataclass
 
 from quaestor_actors.core.balancing.ejection import CallCounts
-from quaestor_actors.core.balancing.live_view import LiveEntry, LiveView, list_usable_entries, select_majority_transport
+from quaestor_actors.core.balancing.live_view import (
+    LiveLocation,
+    LiveView,
+    list_usable_entries,
+    select_majority_tls_mode,
+)
 from quaestor_actors.core.balancing.traffic import TrafficTracker
 from quaestor_actors.core.location import Registration
-from quaestor_actors.core.offer_question import DEPARTED_MEMBERS_ADDRESS, CountedCalls, OfferQuestion, ServiceAddress
+from quaestor_actors.core.offer_question import (
+    DEPARTED_MEMBERS_PSEUDO_ADDRESS,
+    LocationCallCounts,
+    ServiceAddress,
+    SuccessorOfferQuery,
+)
 
-IsPublished = Callable[[Registration], bool]
+IsPublishedPredicate = Callable[[Registration], bool]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ProtocolViews:
+class PublishedLocations:
     """The information on which locations a balancer's xDS and DNS servers publish."""
 
-    is_in_xds: IsPublished | None = None
+    is_in_xds: IsPublishedPredicate | None = None
     """The predicate for whether xDS clients get a location, or None if xDS is off."""
-    has_dns_address: IsPublished | None = None
+    has_dns_address: IsPublishedPredicate | None = None
     """The predicate for whether DNS knows the IP address of a location, or None if DNS is off."""
     non_grpc_servers: Container[Registration] = ()
     """The serving servers that use a protocol other than gRPC."""
 
 
-def count_calls(view: LiveView, places: Sequence[ServiceAddress], traffic: TrafficTracker) -> tuple[CountedCalls, ...]:
+def count_calls_by_address(
+    view: LiveView, places: Sequence[ServiceAddress], traffic: TrafficTracker
+) -> tuple[LocationCallCounts, ...]:
     """Return the calls that a balancer has counted for each pair of service and address."""
     known = {
         (name, each.registration.location.address): each.registration.location
@@ -39,18 +51,20 @@ def count_calls(view: LiveView, places: Sequence[ServiceAddress], traffic: Traff
         for each in service.iter_entries()
     }
 
-    def count_at_address(name: str, address: str) -> CountedCalls:
+    def count_at_address(name: str, address: str) -> LocationCallCounts:
         if (location := known.get((name, address))) is None:
-            total = traffic.describe_departed(("", name)) if address == DEPARTED_MEMBERS_ADDRESS else CallCounts()
-            return CountedCalls(service=name, address=address, total=(total.ended, total.failed))
-        errors = traffic.describe_errors(location)
-        return CountedCalls(
+            total = (
+                traffic.describe_departed(("", name)) if address == DEPARTED_MEMBERS_PSEUDO_ADDRESS else CallCounts()
+            )
+            return LocationCallCounts(service=name, address=address, total=(total.ended, total.failed_calls))
+        errors = traffic.get_error_stats(location)
+        return LocationCallCounts(
             service=name,
             address=address,
-            total=(errors.total_calls.ended, errors.total_calls.failed),
+            total=(errors.total_calls.ended, errors.total_calls.failed_calls),
             ejected_for=None
             if errors.ejection is None
-            else (errors.ejection.own_calls.ended, errors.ejection.own_calls.failed),
+            else (errors.ejection.member_calls.ended, errors.ejection.member_calls.failed_calls),
             is_from_server=traffic.counts_failures(location),
             has_affinity=traffic.has_affinity(("", name)),
         )
@@ -58,16 +72,16 @@ def count_calls(view: LiveView, places: Sequence[ServiceAddress], traffic: Traff
     return tuple(count_at_address(*place) for place in places)
 
 
-def find_objection(view: LiveView, question: OfferQuestion, protocols: ProtocolViews) -> str:
+def explain_unsafe_replacement(view: LiveView, question: SuccessorOfferQuery, protocols: PublishedLocations) -> str:
     """Return why a new location cannot yet replace the old ones for clients, or "" if it can."""
     service = view.services.get(("", question.service))
     entries = {} if service is None else {each.registration.location.address: each for each in service.iter_entries()}
     usable = list_usable_entries(view, scope="", service_name=question.service)
     listed = {each.registration for each in usable}
-    alike = {each.registration for each in select_majority_transport(usable)}
+    alike = {each.registration for each in select_majority_tls_mode(usable)}
     is_in_xds, has_dns_address = protocols.is_in_xds, protocols.has_dns_address
 
-    def list_discovery_methods(entry: LiveEntry) -> Iterator[str]:
+    def list_discovery_methods(entry: LiveLocation) -> Iterator[str]:
         registration = entry.registration
         if registration in listed:
             yield "DiscoverServices"

@@ -8,16 +8,16 @@ from typing import NamedTuple
 
 from quaestor_actors.core.location import Location
 
-SMOOTHING_FACTOR = 0.3
+LOAD_SMOOTHING_FACTOR = 0.3
 """The factor with which the newest load report enters the moving average of a server's load.
 
 Weights that followed each report would swing.
 """
 
-WEIGHT_BASE = 1.5
+WEIGHT_ROUNDING_BASE = 1.5
 """The base to whose powers server weights are rounded, so that similar servers get equal weights."""
 
-MIN_HEADROOM = 0.1
+FULL_SERVER_WEIGHT = 0.1
 """The weight of a full server, relative to that of an idle one."""
 
 _MAX_REPORTED_VALUE = 1e9
@@ -36,8 +36,8 @@ class OrcaLoad(NamedTuple):
         """Return the load with a newer report merged into the moving averages."""
         return OrcaLoad(
             newest.utilization,
-            self.mean_utilization + SMOOTHING_FACTOR * (newest.mean_utilization - self.mean_utilization),
-            self.mean_calls_per_s + SMOOTHING_FACTOR * (newest.mean_calls_per_s - self.mean_calls_per_s),
+            self.mean_utilization + LOAD_SMOOTHING_FACTOR * (newest.mean_utilization - self.mean_utilization),
+            self.mean_calls_per_s + LOAD_SMOOTHING_FACTOR * (newest.mean_calls_per_s - self.mean_calls_per_s),
         )
 
 
@@ -61,6 +61,9 @@ def compute_weights(loads: Mapping[Location, OrcaLoad]) -> dict[Location, float]
     if all(load.mean_calls_per_s >= 1 and load.mean_utilization >= 1 / _MAX_REPORTED_VALUE for load in loads.values()):
         weights = {each: load.mean_calls_per_s / load.mean_utilization for each, load in loads.items()}
     else:
-        weights = {each: max(1 - load.mean_utilization, MIN_HEADROOM) for each, load in loads.items()}
+        weights = {each: max(1 - load.mean_utilization, FULL_SERVER_WEIGHT) for each, load in loads.items()}
     mean = sum(weights.values()) / max(1, len(weights))
-    return {each: WEIGHT_BASE ** round(math.log(weight / mean, WEIGHT_BASE)) for each, weight in weights.items()}
+    return {
+        each: WEIGHT_ROUNDING_BASE ** round(math.log(weight / mean, WEIGHT_ROUNDING_BASE))
+        for each, weight in weights.items()
+    }

@@ -1,8 +1,8 @@
 """The rankings that choose the best location of a service for `DiscoverTopServices`.
 
 There are two kinds. A `Ranking` gets all candidates and sorts them, at each request. A `KeyedRanking` gives each
-candidate a key, and an `IncrementalOrder` keeps the candidates sorted from one request to the next. So a request takes
-microseconds, however many locations there are.
+candidate a key, and an `IncrementalRanking` keeps the candidates sorted from one request to the next. So a request
+takes microseconds, however many locations there are.
 
 `LeastLoaded` is the default. `OriginalRanking` ranks like the C# original.
 """
@@ -271,8 +271,8 @@ def _compute_host_utilisations(known: Sequence[Candidate]) -> dict[str, float]:
     return {host: requests[host] / capacity[host] for host in capacity}
 
 
-class OrderChange(NamedTuple):
-    """The new ranking candidate of one location, to be applied to an `IncrementalOrder`."""
+class RankingUpdate(NamedTuple):
+    """The new ranking candidate of one location, to be applied to an `IncrementalRanking`."""
 
     location: Location
     candidate: Candidate | None
@@ -282,11 +282,11 @@ class OrderChange(NamedTuple):
 
 
 @dataclass(slots=True)
-class _OrderEntry:
+class _RankingEntry:
     candidate: Candidate
     key: Key
     """The candidate's sort key for a host load of 0, which is enough to compare within one host."""
-    item_due_at: float
+    heap_item_due_at: float
     """The time of this entry's item in the heap of due updates, or infinity if it has none.
 
     Most changes only postpone the time. Then the old item stays in the heap and is due too early.
@@ -296,19 +296,19 @@ class _OrderEntry:
 class _HostCandidates(HostLoad):
     """The sorted candidates of one host."""
 
-    __slots__ = ("head", "sorted_candidates")
+    __slots__ = ("best_candidate", "sorted_candidates")
 
     def __init__(self) -> None:
         super().__init__()
         self.sorted_candidates: list[tuple[Key, Location]] = []
-        self.head: tuple[Key, Location, str] | None = None
+        self.best_candidate: tuple[Key, Location, str] | None = None
         """The host's best candidate with its full sort key, or None if the host is not ranked yet.
 
-        It is the host's item in `IncrementalOrder._heads`.
+        It is the host's item in `IncrementalRanking._best_candidate_per_host`.
         """
 
 
-class IncrementalOrder:
+class IncrementalRanking:
     """The candidates of one service, kept sorted by a `KeyedRanking` and updated in place.
 
     A request changes few locations, but the load of a host moves all its locations. So each host keeps its own
@@ -316,23 +316,31 @@ class IncrementalOrder:
     moves one host. After a method has raised, the order must not be used any more.
     """
 
-    __slots__ = ("_due_heap", "_due_sequence", "_entries", "_heads", "_hosts", "ranking", "version")
+    __slots__ = (
+        "_best_candidate_per_host",
+        "_entries",
+        "_heap_sequence_number",
+        "_hosts",
+        "_update_time_heap",
+        "ranking",
+        "version",
+    )
 
     def __init__(self, ranking: KeyedRanking) -> None:
         """Start without candidates."""
         self.ranking = ranking
         self.version = 0
-        """The number of updates that `OrderCache` has begun on this ranking."""
-        self._entries: dict[Location, _OrderEntry] = {}
+        """The number of updates that `RankingCache` has begun on this ranking."""
+        self._entries: dict[Location, _RankingEntry] = {}
         self._hosts: dict[str, _HostCandidates] = {}
-        self._heads: list[tuple[Key, Location, str]] = []
-        self._due_heap: list[tuple[float, int, Location]] = []
+        self._best_candidate_per_host: list[tuple[Key, Location, str]] = []
+        self._update_time_heap: list[tuple[float, int, Location]] = []
         """A heap of the times at which locations must be ranked again.
 
         Items whose entry is gone or has another time are ignored. The number in the middle is unique, so that the heap
         never compares locations, which is slow.
         """
-        self._due_sequence = 0
+        self._heap_sequence_number = 0
 
     def pop_due_locations(self, *, now: float) -> list[Location]:
         """Remove and return the locations whose ranking must be updated now.
@@ -340,23 +348,23 @@ class IncrementalOrder:
         Each is returned once, until `update` gets it.
         """
         found: list[Location] = []
-        while self._due_heap and self._due_heap[0][0] <= now:
-            at, _, location = heappop(self._due_heap)
+        while self._update_time_heap and self._update_time_heap[0][0] <= now:
+            at, _, location = heappop(self._update_time_heap)
             place = self._entries.get(location)
-            if place is not None and place.item_due_at == at:
-                place.item_due_at = math.inf
+            if place is not None and place.heap_item_due_at == at:
+                place.heap_item_due_at = math.inf
                 found.append(location)
         return found
 
-    def list_best(self, count: int, *, now: float) -> list[Candidate]:
+    def list_best_candidates(self, count: int, *, now: float) -> list[Candidate]:
         """Return the best `count` candidates, best first, or all candidates if `count` is 0.
 
         All due locations must have been updated.
         """
         if count == 1:
-            return [self._entries[location].candidate for _, location, _ in self._heads[:1]]
+            return [self._entries[location].candidate for _, location, _ in self._best_candidate_per_host[:1]]
         # A sorted list is a heap. The next candidate of a host replaces the one that was taken.
-        heap, found = list(self._heads), list[Candidate]()
+        heap, found = list(self._best_candidate_per_host), list[Candidate]()
         taken = dict.fromkeys(self._hosts, 0)
         while heap and (count == 0 or len(found) < count):
             _, location, name = heap[0]
@@ -366,10 +374,10 @@ class IncrementalOrder:
             if taken[name] == len(host.sorted_candidates):
                 heappop(heap)
             else:
-                heapreplace(heap, self._build_head(name, host, rank=taken[name], now=now))
+                heapreplace(heap, self._build_host_sort_entry(name, host, rank=taken[name], now=now))
         return found
 
-    def update(self, changes: Iterable[OrderChange], *, now: float) -> None:
+    def update(self, changes: Iterable[RankingUpdate], *, now: float) -> None:
         """Update the ranking with the new candidates of some locations, at most one for each."""
         touched: dict[str, _HostCandidates] = {}
         for change in changes:
@@ -380,70 +388,72 @@ class IncrementalOrder:
             touched[name] = host
             self._apply_change(change, host, now=now)
         for name, host in touched.items():
-            if host.head is not None:
-                _remove_sorted(self._heads, host.head)
+            if host.best_candidate is not None:
+                _remove_from_sorted_list(self._best_candidate_per_host, host.best_candidate)
             if not host.sorted_candidates:
                 del self._hosts[name]
                 continue
-            host.head = self._build_head(name, host, rank=0, now=now)
-            insort(self._heads, host.head)
+            host.best_candidate = self._build_host_sort_entry(name, host, rank=0, now=now)
+            insort(self._best_candidate_per_host, host.best_candidate)
 
-    def _apply_change(self, change: OrderChange, host: _HostCandidates, *, now: float) -> None:
+    def _apply_change(self, change: RankingUpdate, host: _HostCandidates, *, now: float) -> None:
         location, candidate, valid_until = change
         item_due_at = math.inf
         known = self._entries.pop(location, None)
         if known is not None:
-            item_due_at = known.item_due_at
+            item_due_at = known.heap_item_due_at
             host.count(known.candidate, -1)
-            _remove_sorted(host.sorted_candidates, (known.key, location))
+            _remove_from_sorted_list(host.sorted_candidates, (known.key, location))
         if candidate is None:
             return
         due_at = min(valid_until, self.ranking.key_changes_at(candidate, now=now))
         if due_at < item_due_at:
             item_due_at = due_at
-            self._due_sequence += 1
-            heappush(self._due_heap, (due_at, self._due_sequence, location))
+            self._heap_sequence_number += 1
+            heappush(self._update_time_heap, (due_at, self._heap_sequence_number, location))
         key = self.ranking.key(candidate, host_load=0.0, now=now)
-        self._entries[location] = _OrderEntry(candidate, key, item_due_at)
+        self._entries[location] = _RankingEntry(candidate, key, item_due_at)
         host.count(candidate)
         insort(host.sorted_candidates, (key, location))
 
-    def _build_head(self, name: str, host: _HostCandidates, *, rank: int, now: float) -> tuple[Key, Location, str]:
+    def _build_host_sort_entry(
+        self, name: str, host: _HostCandidates, *, rank: int, now: float
+    ) -> tuple[Key, Location, str]:
         location = host.sorted_candidates[rank][1]
         return self.ranking.key(self._entries[location].candidate, host_load=host.load, now=now), location, name
 
 
 @dataclass(frozen=True, slots=True)
-class OrderCache:
-    """An immutable reference to a mutable `IncrementalOrder`, which successive views share.
+class RankingCache:
+    """An immutable reference to a mutable `IncrementalRanking`, which successive views share.
 
     A view can continue only with the order's current version. With any other version, or after a ranking has raised
     half-way, it makes a new order. So the answers of a view depend on the view alone.
     """
 
-    order: IncrementalOrder | None = None
+    order: IncrementalRanking | None = None
     version: int = 0
     outdated_locations: frozenset[Location] = frozenset()
     """The locations that have changed since the cached ranking was last updated.
 
-    `refresh_order` ranks them later. So a change costs no ranking, and a ranking that raises fails one request and not
-    the view.
+    `refresh_ranking` ranks them later. So a change costs no ranking, and a ranking that raises fails one request and
+    not the view.
     """
 
-    def with_outdated(self, locations: Collection[Location]) -> OrderCache:
+    def with_outdated_locations(self, locations: Collection[Location]) -> RankingCache:
         """Return the cache with these locations marked as changed."""
         if self.order is None or self.outdated_locations.issuperset(locations):
             return self
-        return OrderCache(self.order, self.version, self.outdated_locations.union(locations))
+        return RankingCache(self.order, self.version, self.outdated_locations.union(locations))
 
-    def refresh_order(
+    def refresh_ranking(
         self,
         ranking: KeyedRanking,
         locations: Iterable[Location],
-        find_change: Callable[[Location], OrderChange],
+        find_change: Callable[[Location], RankingUpdate],
         *,
         now: float,
-    ) -> tuple[OrderCache, IncrementalOrder]:
+    ) -> tuple[RankingCache, IncrementalRanking]:
         """Return an order that is up to date, and the cache that refers to it.
 
         Args:
@@ -454,13 +464,13 @@ class OrderCache:
         """
         order, outdated_locations = self.order, self.outdated_locations
         if order is None or order.ranking is not ranking or order.version != self.version:
-            order, outdated_locations = IncrementalOrder(ranking), frozenset(locations)
+            order, outdated_locations = IncrementalRanking(ranking), frozenset(locations)
         order.version += 1
         order.update([find_change(each) for each in {*outdated_locations, *order.pop_due_locations(now=now)}], now=now)
-        return OrderCache(order, order.version), order
+        return RankingCache(order, order.version), order
 
 
-def _remove_sorted(items: list[Any], item: object) -> None:
+def _remove_from_sorted_list(items: list[Any], item: object) -> None:
     """Remove an item from a sorted list that holds it.
 
     Raises:

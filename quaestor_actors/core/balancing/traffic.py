@@ -16,12 +16,12 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from quaestor_actors.core.balancing.ejection import (
-    AFFINITY_MARGIN,
-    HALF_LIFE_S,
+    AFFINITY_ERROR_RATE_MARGIN,
+    ERROR_RATE_HALF_LIFE_S,
     CallCounts,
     EjectionTracker,
-    MemberErrors,
-    draw_member,
+    MemberErrorStats,
+    pick_member_by_share,
 )
 from quaestor_actors.core.balancing.live_view import get_service_key
 from quaestor_actors.core.balancing.load import LoadReport
@@ -29,7 +29,7 @@ from quaestor_actors.core.balancing.orca import OrcaLoad, compute_weights
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.spec import ServiceSpec
 
-DEFAULT_CAPACITY = 4
+DEFAULT_REQUEST_CAPACITY = 4
 """The default number of concurrent calls at which a member is full.
 
 It applies if neither the member nor its service names a capacity.
@@ -47,7 +47,7 @@ CLIENT_REPORT_TTL_S = 3.0
 FAILURE_MATCH_WINDOW_S = 5.0
 """The seconds within which a server's and a client's failure report count as the same failure."""
 
-DEPARTED_RETENTION_S = 600.0
+REMOVED_MEMBER_RETENTION_S = 600.0
 """The seconds for which the call counts of removed members are kept."""
 
 ServiceKey = tuple[str, str]
@@ -89,7 +89,7 @@ class ClientReport(NamedTuple):
     ended_calls: Mapping[Location, CallCounts]
     """The calls that have ended since the client's previous report, by location."""
     running_calls: Mapping[Location, int]
-    has_caller_errors: bool = False
+    counts_caller_errors: bool = False
     """Whether the client counts every status but OK as a failure, even those that the caller caused."""
 
 
@@ -100,14 +100,14 @@ class _MemberTraffic:
     slow_start_at: float | None
     """The time at which the member's slow start began, or None if it is not in a slow start."""
     report: LoadReport | None = None
-    own_counts: CallCounts | None = None
+    self_reported_calls: CallCounts | None = None
     """The call counts that the member has reported itself, or None if it has reported none."""
     orca_load: OrcaLoad | None = None
-    unmatched_failures: int = 0
+    failure_report_difference: int = 0
     """The number of failures that the member has reported, minus the number that its clients have."""
-    unmatched_at: float = -math.inf
+    last_unmatched_failure_at: float = -math.inf
 
-    def match_failures(self, failed: int, *, is_own: bool, now: float) -> int:
+    def deduplicate_failures(self, failed: int, *, is_own: bool, now: float) -> int:
         """Record failures reported by the member or by a client, and return how many of them are new.
 
         A failure is not new if the other of the two has already reported it.
@@ -115,10 +115,14 @@ class _MemberTraffic:
         if not failed:
             return 0
         sign = 1 if is_own else -1
-        before = sign * self.unmatched_failures if now < self.unmatched_at + FAILURE_MATCH_WINDOW_S else 0
-        self.unmatched_failures = sign * (before + failed)
+        before = (
+            sign * self.failure_report_difference
+            if now < self.last_unmatched_failure_at + FAILURE_MATCH_WINDOW_S
+            else 0
+        )
+        self.failure_report_difference = sign * (before + failed)
         if before + failed > 0:
-            self.unmatched_at = now
+            self.last_unmatched_failure_at = now
         return max(0, failed + min(before, 0))
 
 
@@ -126,9 +130,9 @@ class _MemberTraffic:
 class _ServiceTraffic:
     spec: ServiceSpec
     members: dict[Location, _MemberTraffic] = field(default_factory=dict)
-    ejections: EjectionTracker[Location] = field(default_factory=EjectionTracker)
+    ejection_tracker: EjectionTracker[Location] = field(default_factory=EjectionTracker)
     shares: Mapping[Location, float] = field(default_factory=dict)
-    fixed_shares: Mapping[Location, float] = field(default_factory=dict)
+    load_independent_shares: Mapping[Location, float] = field(default_factory=dict)
     """The shares of the members that are not ranked by their load.
 
     They are the entries of `shares`, plus an even share for each member whose last calls have failed.
@@ -158,7 +162,7 @@ class TrafficTracker:
         self._services: dict[ServiceKey, _ServiceTraffic] = {}
         self._services_needing_ticks: set[ServiceKey] = set()
         """The services whose state changes with time, and so must be updated periodically."""
-        self._departed_calls: dict[ServiceKey, tuple[float, CallCounts]] = {}
+        self._removed_member_calls: dict[ServiceKey, tuple[float, CallCounts]] = {}
 
     @property
     def needs_ticks(self) -> bool:
@@ -179,7 +183,7 @@ class TrafficTracker:
         if (service := self._services.get(key)) is None:
             service = self._services[key] = _ServiceTraffic(spec=self._find_spec(key))
             if service.spec.affinity_key is not None:
-                service.ejections.margin = AFFINITY_MARGIN
+                service.ejection_tracker.error_rate_margin = AFFINITY_ERROR_RATE_MARGIN
         if (member := service.members.get(location)) is None:
             slow_start_at = now if is_new and service.spec.slow_start_s else None
             service.members[location] = _MemberTraffic(
@@ -203,8 +207,8 @@ class TrafficTracker:
         service = self._services.get(key)
         if service is None or service.members.pop(location, None) is None:
             return []
-        self._record_departure(key, service.ejections.describe_member(location), now)
-        service.ejections.forget_member(location)
+        self._record_removed_member(key, service.ejection_tracker.describe_member(location), now)
+        service.ejection_tracker.forget_member(location)
         service.slow_start_locations.discard(location)
         service.ejected_locations.discard(location)
         service.orca_weights = None
@@ -221,31 +225,31 @@ class TrafficTracker:
         if service is None or member is None:
             return []
         member.report = report
-        before, failed = member.own_counts, report.failed_requests
-        member.own_counts = None if failed is None else CallCounts(report.answered_requests + failed, failed)
-        if before is None or member.own_counts is None:
+        before, failed = member.self_reported_calls, report.failed_requests
+        member.self_reported_calls = None if failed is None else CallCounts(report.answered_requests + failed, failed)
+        if before is None or member.self_reported_calls is None:
             return []
-        calls = member.own_counts.subtract(before)
+        calls = member.self_reported_calls.subtract(before)
         # Lower counts are those of a successor on the same port.
-        if not calls.ended or not 0 <= calls.failed <= calls.ended:
+        if not calls.ended or not 0 <= calls.failed_calls <= calls.ended:
             return []
-        known = calls.failed - member.match_failures(calls.failed, is_own=True, now=now)
+        known = calls.failed_calls - member.deduplicate_failures(calls.failed_calls, is_own=True, now=now)
         return self._record_calls(key, service, [(location, calls.subtract(CallCounts(known, known)))], now)
 
-    def record_load_refusal(self, location: Location) -> None:
+    def clear_load_report(self, location: Location) -> None:
         """Clear the stored load report of a member that refuses to report its load.
 
         An earlier process on its port may have sent the report.
         """
         _, member = self._find_member(location)
         if member is not None:
-            member.report = member.own_counts = None
+            member.report = member.self_reported_calls = None
 
     def record_client_report(self, report: ClientReport, *, now: float) -> list[Effect]:
         """Record a client's calls. For a member that counts its own calls, only additional failures count."""
         if (service := self._services.get(report.service)) is None:
             return []
-        _drop_client(service, report.client)
+        _drop_client_report(service, report.client)
         if running := {
             each: count for each, count in report.running_calls.items() if count and each in service.members
         }:
@@ -256,10 +260,10 @@ class TrafficTracker:
         for location, (ended, failed) in report.ended_calls.items():
             if (member := service.members.get(location)) is None:
                 continue
-            if member.own_counts is None:
+            if member.self_reported_calls is None:
                 results.append((location, CallCounts(ended, min(failed, ended))))
-            elif not report.has_caller_errors:
-                unseen = member.match_failures(min(failed, ended), is_own=False, now=now)
+            elif not report.counts_caller_errors:
+                unseen = member.deduplicate_failures(min(failed, ended), is_own=False, now=now)
                 results.append((location, CallCounts(unseen, unseen)))
         return self._record_calls(report.service, service, results, now)
 
@@ -283,8 +287,8 @@ class TrafficTracker:
             for client in [
                 client for client, (at, _) in service.client_reports.items() if now >= at + CLIENT_REPORT_TTL_S
             ]:
-                _drop_client(service, client)
-            service.ejections.advance(now)
+                _drop_client_report(service, client)
+            service.ejection_tracker.advance(now)
             effects += self._update_shares(key, service, now)
         return effects
 
@@ -296,7 +300,7 @@ class TrafficTracker:
         found = self._services.get(service)
         return _NO_SHARES if found is None else found.shares
 
-    def draw_fixed_share_member(
+    def pick_fixed_share_member(
         self, service: ServiceKey, chance: Callable[[], float]
     ) -> tuple[Mapping[Location, float], Location | None]:
         """Return the members with load-independent shares, and randomly pick the one for the next call.
@@ -304,21 +308,21 @@ class TrafficTracker:
         The pick is None if the call goes to one of the other members.
         """
         found = self._services.get(service)
-        if found is None or not (shares := found.fixed_shares):
+        if found is None or not (shares := found.load_independent_shares):
             return _NO_SHARES, None
-        return shares, draw_member(shares, others=max(0, len(found.members) - len(shares)), chance=chance())
+        return shares, pick_member_by_share(shares, others=max(0, len(found.members) - len(shares)), chance=chance())
 
-    def describe_errors(self, location: Location, *, now: float | None = None) -> MemberErrors:
+    def get_error_stats(self, location: Location, *, now: float | None = None) -> MemberErrorStats:
         """Return the error statistics of a member.
 
         If `now` is given, calls from long ago give no error rate.
         """
         service, _ = self._find_member(location)
-        return MemberErrors() if service is None else service.ejections.describe_member(location, now=now)
+        return MemberErrorStats() if service is None else service.ejection_tracker.describe_member(location, now=now)
 
     def describe_departed(self, service: ServiceKey) -> CallCounts:
         """Return the call counts of a service's recently removed members, at their last error rates."""
-        return self._departed_calls.get(service, (0.0, CallCounts()))[1]
+        return self._removed_member_calls.get(service, (0.0, CallCounts()))[1]
 
     def has_affinity(self, service: ServiceKey) -> bool:
         """Return whether a service has an affinity key, so that its members get different kinds of calls."""
@@ -330,9 +334,9 @@ class TrafficTracker:
         If so, the counts of the balancers differ only by what their clients add.
         """
         _, member = self._find_member(location)
-        return member is not None and member.own_counts is not None
+        return member is not None and member.self_reported_calls is not None
 
-    def find_report(self, location: Location) -> LoadReport | None:
+    def find_load_report(self, location: Location) -> LoadReport | None:
         """Return a member's own last load report."""
         _, member = self._find_member(location)
         return None if member is None else member.report
@@ -341,10 +345,10 @@ class TrafficTracker:
         """Return a member's own load report, or else one from its ORCA reports and from its clients."""
         service, member = self._find_member(location)
         if service is None or member is None:
-            return LoadReport(request_capacity=DEFAULT_CAPACITY, current_requests=0)
+            return LoadReport(request_capacity=DEFAULT_REQUEST_CAPACITY, current_requests=0)
         return member.report or LoadReport(
             known_load_rate=None if member.orca_load is None else member.orca_load.utilization,
-            request_capacity=service.spec.request_capacity or DEFAULT_CAPACITY,
+            request_capacity=service.spec.request_capacity or DEFAULT_REQUEST_CAPACITY,
             current_requests=service.running_calls[location],
         )
 
@@ -375,46 +379,49 @@ class TrafficTracker:
     def _record_calls(
         self, key: ServiceKey, service: _ServiceTraffic, results: list[tuple[Location, CallCounts]], now: float
     ) -> list[Effect]:
-        ejections = service.ejections
-        shares, suspects = ejections.shares, ejections.suspects
+        ejections = service.ejection_tracker
+        shares, suspects = ejections.reduced_shares, ejections.failing_members
         ejections.record_calls(results, now=now)
         return (
             []
-            if ejections.shares is shares and ejections.suspects is suspects
+            if ejections.reduced_shares is shares and ejections.failing_members is suspects
             else self._update_shares(key, service, now)
         )
 
     def _update_shares(self, key: ServiceKey, service: _ServiceTraffic, now: float) -> list[Effect]:
-        ejections, effects = service.ejections, list[Effect]()
-        for location in service.ejected_locations - ejections.shares.keys():
+        ejections, effects = service.ejection_tracker, list[Effect]()
+        for location in service.ejected_locations - ejections.reduced_shares.keys():
             service.ejected_locations.remove(location)
             effects.append(LocationRestored(registration=service.members[location].registration))
-        for location in ejections.shares.keys() - service.ejected_locations:
+        for location in ejections.reduced_shares.keys() - service.ejected_locations:
             if (ejection := ejections.describe_member(location).ejection) is not None:
                 service.ejected_locations.add(location)
                 registration = service.members[location].registration
                 effects.append(LocationEjected(registration=registration, reason=ejection.reason))
         shares = _compute_shares(service, now)
-        service.fixed_shares = {**dict.fromkeys(ejections.suspects, 1.0), **shares}
+        service.load_independent_shares = {**dict.fromkeys(ejections.failing_members, 1.0), **shares}
         if shares != service.shares:
             service.shares = shares
             effects.append(SharesChanged(service=key))
-        if service.slow_start_locations or service.client_reports or ejections.shares:
+        if service.slow_start_locations or service.client_reports or ejections.reduced_shares:
             self._services_needing_ticks.add(key)
         else:
             self._services_needing_ticks.discard(key)
         return effects
 
-    def _record_departure(self, key: ServiceKey, errors: MemberErrors, now: float) -> None:
-        while self._departed_calls and now >= next(iter(self._departed_calls.values()))[0] + DEPARTED_RETENTION_S:
-            del self._departed_calls[next(iter(self._departed_calls))]
+    def _record_removed_member(self, key: ServiceKey, errors: MemberErrorStats, now: float) -> None:
+        while (
+            self._removed_member_calls
+            and now >= next(iter(self._removed_member_calls.values()))[0] + REMOVED_MEMBER_RETENTION_S
+        ):
+            del self._removed_member_calls[next(iter(self._removed_member_calls))]
         if errors.total_calls.ended:
-            at, before = self._departed_calls.pop(key, (now, CallCounts()))
+            at, before = self._removed_member_calls.pop(key, (now, CallCounts()))
             # Earlier departures fade like earlier calls, so that the sum describes the last version.
-            factor = 0.5 ** ((now - at) / HALF_LIFE_S)
-            self._departed_calls[key] = (
+            factor = 0.5 ** ((now - at) / ERROR_RATE_HALF_LIFE_S)
+            self._removed_member_calls[key] = (
                 now,
-                errors.recent_calls.add(CallCounts(round(before.ended * factor), round(before.failed * factor))),
+                errors.recent_calls.add(CallCounts(round(before.ended * factor), round(before.failed_calls * factor))),
             )
 
 
@@ -423,7 +430,7 @@ def _compute_shares(service: _ServiceTraffic, now: float) -> dict[Location, floa
 
     The shares are relative to the largest share of a usable member.
     """
-    shares = dict(service.ejections.shares)
+    shares = dict(service.ejection_tracker.reduced_shares)
     step_s = service.spec.slow_start_s / SLOW_START_STEPS
     for location in list(service.slow_start_locations):
         member = service.members[location]
@@ -441,6 +448,6 @@ def _compute_shares(service: _ServiceTraffic, now: float) -> dict[Location, floa
     return {location: share / largest for location, share in shares.items() if share < largest}
 
 
-def _drop_client(service: _ServiceTraffic, client: str) -> None:
+def _drop_client_report(service: _ServiceTraffic, client: str) -> None:
     if (known := service.client_reports.pop(client, None)) is not None:
         service.running_calls -= Counter(known[1])

@@ -17,27 +17,27 @@ from dataclasses import dataclass
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.location import Location
 
-WEIGHT_BASE = 1.25
+WEIGHT_STEP_FACTOR = 1.25
 """The factor between two adjacent weight steps.
 
 A member's weight is its capacity times a power of this factor.
 """
 
-TOLERATED_STEPS = 0.5
-TOLERATED_STANDARD_ERRORS = 3.0
+WEIGHT_HYSTERESIS_STEPS = 0.5
+SPEED_NOISE_STANDARD_ERRORS = 3.0
 """The number of standard errors of a member's measured speed that count as noise.
 
-The weight changes only if the speed is off by more than this plus `TOLERATED_STEPS`.
+The weight changes only if the speed is off by more than this plus `WEIGHT_HYSTERESIS_STEPS`.
 """
 
 MIN_REQUESTS_FOR_SPEED = 20
 """The minimum number of ended requests from which a speed is estimated."""
 
-HALF_LIFE_REQUESTS = 1_000
-HALF_LIFE_S = 30.0
+SPEED_HALF_LIFE_REQUESTS = 1_000
+SPEED_HALF_LIFE_S = 30.0
 """The seconds after which the counts from which a member's speed is computed are halved.
 
-`HALF_LIFE_REQUESTS` requests halve them, too.
+`SPEED_HALF_LIFE_REQUESTS` requests halve them, too.
 """
 
 WAITING_REQUEST_WEIGHT = 0.1
@@ -56,17 +56,21 @@ class _MemberSpeed:
     successful_requests: int | None
     """The number of requests that the member has ended without failure, or None if it does not count."""
     updated_at: float
-    halved_at: float
+    counts_halved_at: float
     recent_requests: float = 0.0
-    busy_s: float = 0.0
+    busy_slot_time_s: float = 0.0
     weight_exponent: int = 0
 
-    def advance(self, now: float) -> None:
+    def add_busy_time(self, now: float) -> None:
         """Add the busy time since the last report, and halve old counts when that is due."""
-        self.busy_s += self.busy_slots * (now - self.updated_at)
+        self.busy_slot_time_s += self.busy_slots * (now - self.updated_at)
         self.updated_at = now
-        if self.recent_requests >= HALF_LIFE_REQUESTS or now - self.halved_at >= HALF_LIFE_S:
-            self.recent_requests, self.busy_s, self.halved_at = self.recent_requests / 2, self.busy_s / 2, now
+        if self.recent_requests >= SPEED_HALF_LIFE_REQUESTS or now - self.counts_halved_at >= SPEED_HALF_LIFE_S:
+            self.recent_requests, self.busy_slot_time_s, self.counts_halved_at = (
+                self.recent_requests / 2,
+                self.busy_slot_time_s / 2,
+                now,
+            )
 
 
 class MemberWeights:
@@ -81,7 +85,7 @@ class MemberWeights:
     def get_weight(self, location: Location) -> float | None:
         """Return the weight of a member, or None if it has never reported a load."""
         member = self._members.get(location)
-        return None if member is None else member.capacity * WEIGHT_BASE**member.weight_exponent
+        return None if member is None else member.capacity * WEIGHT_STEP_FACTOR**member.weight_exponent
 
     def record_load(self, location: Location, report: LoadReport, *, now: float) -> None:
         """Record the load of a member. A capacity of 0 is ignored: nobody calls the member."""
@@ -98,34 +102,36 @@ class MemberWeights:
                 busy_slots=_count_busy_slots(report),
                 successful_requests=successful_requests,
                 updated_at=now,
-                halved_at=now,
+                counts_halved_at=now,
             )
             return
-        member.advance(now)
+        member.add_busy_time(now)
         if successful_requests is not None and member.successful_requests is not None:
             member.recent_requests += max(0, successful_requests - member.successful_requests)
         member.busy_slots, member.successful_requests = _count_busy_slots(report), successful_requests
 
-    def forget(self, location: Location) -> None:
+    def forget_member(self, location: Location) -> None:
         """Forget the weight of a location, so that its next process starts without a history."""
         self._members.pop(location, None)
 
-    def adjust_to_speeds(self, locations: Iterable[Location], *, now: float) -> None:
+    def adjust_weights_to_speeds(self, locations: Iterable[Location], *, now: float) -> None:
         """Adjust the weights of a service's members to their speeds."""
         members = [member for each in locations if (member := self._members.get(each)) is not None]
         for member in members:
-            member.advance(now)
+            member.add_busy_time(now)
         measured = [
-            member for member in members if member.recent_requests >= MIN_REQUESTS_FOR_SPEED and member.busy_s > 0
+            member
+            for member in members
+            if member.recent_requests >= MIN_REQUESTS_FOR_SPEED and member.busy_slot_time_s > 0
         ]
         if not measured:
             return
-        speeds = [member.recent_requests / member.busy_s for member in measured]
+        speeds = [member.recent_requests / member.busy_slot_time_s for member in measured]
         mean = sum(speeds) / len(speeds)
         for member, speed in zip(measured, speeds, strict=True):
-            steps = math.log(speed / mean, WEIGHT_BASE)
-            noise_steps = TOLERATED_STANDARD_ERRORS / math.sqrt(member.recent_requests) / math.log(WEIGHT_BASE)
-            if abs(steps - member.weight_exponent) > TOLERATED_STEPS + noise_steps:
+            steps = math.log(speed / mean, WEIGHT_STEP_FACTOR)
+            noise_steps = SPEED_NOISE_STANDARD_ERRORS / math.sqrt(member.recent_requests) / math.log(WEIGHT_STEP_FACTOR)
+            if abs(steps - member.weight_exponent) > WEIGHT_HYSTERESIS_STEPS + noise_steps:
                 member.weight_exponent = round(steps)
 
 

@@ -26,13 +26,15 @@ def find_conflicts(before: Mapping[str, AgentSpec], after: Mapping[str, AgentSpe
     removed = [agent for name, agent in before.items() if name not in after]
     by_data = [
         MemberConflict(member=member, agent=new.agent_type, reason=f"{new.agent_type} may use its data")
-        for new, old in pair_renamed(added, removed)
+        for new, old in find_renamed_agent_pairs(added, removed)
         for member in old.members
     ]
-    return [*by_data, *_find_port_conflicts(list_ports(before.values()), list_ports(after.values()))]
+    return [*by_data, *_find_port_conflicts(map_fixed_ports(before.values()), map_fixed_ports(after.values()))]
 
 
-def pair_renamed(added: Iterable[AgentSpec], removed: Iterable[AgentSpec]) -> list[tuple[AgentSpec, AgentSpec]]:
+def find_renamed_agent_pairs(
+    added: Iterable[AgentSpec], removed: Iterable[AgentSpec]
+) -> list[tuple[AgentSpec, AgentSpec]]:
     """Return the pairs of an added and a removed agent that may be one renamed single-instance agent.
 
     The two agents of such a pair must never run at the same time.
@@ -56,7 +58,7 @@ def has_same_program(old: AgentSpec, new: AgentSpec) -> bool:
     return basename(old.executable or "") == basename(new.executable or "")
 
 
-def list_ports(agents: Iterable[AgentSpec]) -> dict[str, int]:
+def map_fixed_ports(agents: Iterable[AgentSpec]) -> dict[str, int]:
     """Return the fixed port of each member."""
     return {name: agent.ports[number - 1] for agent in agents if agent.ports for name, number in agent.members.items()}
 

@@ -18,8 +18,8 @@ from quaestor_actors.core.keys.declaration import ConfigKey, PlanDisplay
 from quaestor_actors.core.keys.sections import KEY_SECTIONS
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.secrets.configuration_masking import (
-    MASK,
-    NEW_MASK,
+    NEW_SECRET_MASK,
+    SECRET_MASK,
     is_base64_key_tail,
     mask_secrets_in_change,
 )
@@ -42,7 +42,7 @@ PlainValue = str | int | float | tuple[str | int, ...] | None
 ValueChange = tuple[str, PlainValue, PlainValue]
 """A changed configuration key, with its old and its new value.
 
-None means that the key is not set. `MASK` replaces secrets.
+None means that the key is not set. `SECRET_MASK` replaces secrets.
 """
 
 _MAX_UNABRIDGED_LENGTH: Final = 30
@@ -73,14 +73,14 @@ def _wrap_secrets(values: Iterable[tuple[str, object]] | Mapping[str, object]) -
 def _wrap_env_file_variables(variables: Iterable[tuple[str, str]]) -> dict[str, _Secret]:
     named = [(name, value) for name, value in variables if not is_base64_key_tail(name, value)]
     rests = tuple(sorted({*variables} - {*named}))
-    return _wrap_secrets([*named, *([(MASK, rests)] if rests else [])])
+    return _wrap_secrets([*named, *([(SECRET_MASK, rests)] if rests else [])])
 
 
 def _format_rlimits(limits: Iterable[tuple[str, int]]) -> dict[str, str | int]:
     return {name: "unlimited" if limit == UNLIMITED else limit for name, limit in limits}
 
 
-def _index_by_type(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
+def _index_agents_by_type(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
     """Return the agents by their type, with an index for repeated types, as in `Worker[1]`."""
     named: dict[str, AgentSpec] = {}
     for agent in agents:
@@ -91,14 +91,14 @@ def _index_by_type(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
 
 def _index_static_agents(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
     # These have no processes: their count is derived from their ports.
-    return _index_by_type(replace(agent, process_count=1) for agent in agents)
+    return _index_agents_by_type(replace(agent, process_count=1) for agent in agents)
 
 
 def _index_stores(stores: Sequence[StoreSpec]) -> dict[str, StoreSpec]:
     return {f"{KEY_VALUE_STORE}[{at}]" if at else KEY_VALUE_STORE: store for at, store in enumerate(stores)}
 
 
-def _simplify_number(value: float) -> float:
+def _to_int_if_whole(value: float) -> float:
     return int(value) if value == int(value) else value
 
 
@@ -114,7 +114,7 @@ def _index_by_name(
 
 _Converter = Callable[[Any], object]
 
-_CONVERTERS: Final[Mapping[PlanDisplay, _Converter | None]] = {
+_CONVERTERS_BY_DISPLAY: Final[Mapping[PlanDisplay, _Converter | None]] = {
     PlanDisplay.PLAIN: None,
     PlanDisplay.OCTAL: "{:03o}".format,
     PlanDisplay.COMMAND_LINE: _wrap_command_line,
@@ -136,19 +136,24 @@ class _FieldLabel(NamedTuple):
     """The function that converts the field's value to its form in the file, or None if it is the same."""
 
 
-def _build_label(key: ConfigKey[object]) -> _FieldLabel:
+def _build_field_label(key: ConfigKey[object]) -> _FieldLabel:
     if key.unit != 1:
         return _FieldLabel(key.name, lambda value: value / key.unit)
-    return _FieldLabel(key.name, _CONVERTERS[key.display])
+    return _FieldLabel(key.name, _CONVERTERS_BY_DISPLAY[key.display])
 
 
-_INLINE: Final = _FieldLabel("")
+_INLINE_FIELD_LABEL: Final = _FieldLabel("")
 
 FIELD_LABELS: Final[Mapping[tuple[type, str], _FieldLabel | None]] = {
-    **{place: _build_label(key) for kind in KEY_SECTIONS for key in kind.list_keys() for place in key.fills.items()},
+    **{
+        place: _build_field_label(key)
+        for kind in KEY_SECTIONS
+        for key in kind.list_keys()
+        for place in key.fills.items()
+    },
     (ClusterSpec, "host"): _FieldLabel("--host"),
     (ClusterSpec, "balancer"): _FieldLabel("loadBalancerConfig"),
-    (ClusterSpec, "agents"): _FieldLabel("", _index_by_type),
+    (ClusterSpec, "agents"): _FieldLabel("", _index_agents_by_type),
     (ClusterSpec, "static_agents"): _FieldLabel("", _index_static_agents),
     (ClusterSpec, "stores"): _FieldLabel("", _index_stores),
     (BalancerSpec, "agents"): _FieldLabel("", _index_static_agents),
@@ -156,10 +161,13 @@ FIELD_LABELS: Final[Mapping[tuple[type, str], _FieldLabel | None]] = {
     (AgentSpec, "missing_env_file"): _FieldLabel("missing envFile"),
     (ActorSpec, "release"): _FieldLabel("release"),
     (ActorSpec, "folder"): _FieldLabel("folder"),
-    **{(AgentSpec, name): _INLINE for name in ("tls", "output", "probe", "restart", "stop", "recycling", "job")},
-    **{(kind, "intensity"): _INLINE for kind in (ClusterSpec, RestartSpec, ActorSpec)},
-    (RestartSpec, "backoff"): _INLINE,
-    (StoreSpec, "tls"): _INLINE,
+    **{
+        (AgentSpec, name): _INLINE_FIELD_LABEL
+        for name in ("tls", "output", "probe", "restart", "stop", "recycling", "job")
+    },
+    **{(kind, "intensity"): _INLINE_FIELD_LABEL for kind in (ClusterSpec, RestartSpec, ActorSpec)},
+    (RestartSpec, "backoff"): _INLINE_FIELD_LABEL,
+    (StoreSpec, "tls"): _INLINE_FIELD_LABEL,
     **{(AgentSpec, name): None for name in ("agent_type", "numbers", "tokens")},
     **{(kind, "name"): None for kind in (HostSpec, ReceiverSpec, ActorSpec, ServiceSpec)},
     (Floating, "agent"): None,
@@ -192,7 +200,7 @@ def _diff_field(path: str, field: Field[Any], old: Any, new: Any) -> Iterator[Va
     """Yield the changes in one field of two specifications; one of them may be None."""
     if not field.compare or (label := FIELD_LABELS[type(old if new is None else new), field.name]) is None:
         return
-    before, after = (_get_default(field) if spec is None else getattr(spec, field.name) for spec in (old, new))
+    before, after = (_get_field_default(field) if spec is None else getattr(spec, field.name) for spec in (old, new))
     if before == after:
         return
     if label.convert is not None:
@@ -200,7 +208,7 @@ def _diff_field(path: str, field: Field[Any], old: Any, new: Any) -> Iterator[Va
     yield from _diff_values(".".join(filter(None, (path, label.name))), before, after)
 
 
-def _get_default(field: Field[Any]) -> Any:
+def _get_field_default(field: Field[Any]) -> Any:
     if field.default_factory is not MISSING:
         return field.default_factory()
     return None if field.default is MISSING else field.default
@@ -211,7 +219,7 @@ def _diff_values(path: str, before: Any, after: Any) -> Iterator[ValueChange]:
     if before == after:
         return
     if isinstance(one, _Secret):
-        yield path, None if before is None else MASK, None if after is None else NEW_MASK
+        yield path, None if before is None else SECRET_MASK, None if after is None else NEW_SECRET_MASK
     elif isinstance(one, _CommandLine):
         yield path, *mask_secrets_in_change(before or "", after or "")
     elif isinstance(one, Mapping):
@@ -228,7 +236,7 @@ def _diff_values(path: str, before: Any, after: Any) -> Iterator[ValueChange]:
 def _to_plain_value(value: Any) -> PlainValue:
     """Convert a value to built-in types, which processes of every version can read."""
     if isinstance(value, float):
-        return _simplify_number(value)
+        return _to_int_if_whole(value)
     plain: PlainValue = value.value if isinstance(value, Enum) else value
     return plain
 
@@ -239,7 +247,7 @@ def describe_changes(changes: Iterable[ValueChange]) -> str:
     Of long values it shows only the parts that differ.
     """
     texts = []
-    for mapping, group in groupby(changes, key=_find_secret_mapping):
+    for mapping, group in groupby(changes, key=_find_secret_parent_key):
         if mapping:
             names = ", ".join(
                 f"{key.removeprefix(mapping + '.')} {_describe_secret_change(*values)}" for key, *values in group
@@ -253,13 +261,13 @@ def describe_changes(changes: Iterable[ValueChange]) -> str:
     return "; ".join(texts)
 
 
-def _find_secret_mapping(change: ValueChange) -> str:
+def _find_secret_parent_key(change: ValueChange) -> str:
     """Return the key of the mapping that contains a changed secret, or "" if the value is no secret.
 
     An example is `environmentVariables`.
     """
     key, before, after = change
-    return key.rpartition(".")[0] if {before, after} <= {None, MASK, NEW_MASK} else ""
+    return key.rpartition(".")[0] if {before, after} <= {None, SECRET_MASK, NEW_SECRET_MASK} else ""
 
 
 def _describe_secret_change(before: PlainValue, after: PlainValue) -> str:
@@ -317,7 +325,7 @@ def _abridge_equal_parts(before: str, after: str) -> tuple[str, str]:
             space = " " if start and old[start].isspace() else ""
             # A space, or nothing, follows a complete word.
             is_begun = "".join((*old[end : end + 1], *new[new_end : new_end + 1])).strip()
-            parts = (space + (_extract_context(old[start:end]) if is_begun else "…"),) * 2
+            parts = (space + (_extract_context_before_diff(old[start:end]) if is_begun else "…"),) * 2
         abridged = [text + part for text, part in zip(abridged, parts, strict=True)]
     before, after = (text.replace("… …", "…") for text in abridged)
     return _truncate_text(before), _truncate_text(after)
@@ -327,7 +335,7 @@ def _truncate_text(text: str) -> str:
     return text if len(text) <= _MAX_TEXT_LENGTH else f"{text[:_MAX_TEXT_LENGTH]}…"
 
 
-def _extract_context(equal: Sequence[str]) -> str:
+def _extract_context_before_diff(equal: Sequence[str]) -> str:
     """Return the end of an unchanged text that is shown as context before a difference.
 
     An example is `… --db postgres:/`.

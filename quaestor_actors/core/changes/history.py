@@ -43,7 +43,7 @@ class HistoryEntry:
     """Why the configuration has this result, in words."""
     judged_at: float | None = None
     """The time at which the configuration got its verdict, or None while it is on trial."""
-    set_aside: int | None = None
+    rolled_back_from_number: int | None = None
     """The number of the configuration in the files, if an operator has rolled back from it to this one.
 
     It is None if the files contain this configuration.
@@ -65,21 +65,21 @@ class ConfigurationHistory:
         return next((each for each in self.entries if each.number == number), None)
 
     @property
-    def last_good(self) -> HistoryEntry | None:
+    def last_good_entry(self) -> HistoryEntry | None:
         """The entry to which a failed change rolls back, or None if no configuration was proven yet."""
         return next((each for each in reversed(self.entries) if each.result is ConfigurationOutcome.GOOD), None)
 
     @property
-    def previous_good(self) -> HistoryEntry | None:
+    def previous_good_entry(self) -> HistoryEntry | None:
         """The last good entry before the one in force, or None if there is none or it was removed as too old."""
-        current = self.in_force
+        current = self.entry_in_force
         return None if current is None or current.former is None else self.find_entry(current.former)
 
     @property
-    def in_force(self) -> HistoryEntry | None:
+    def entry_in_force(self) -> HistoryEntry | None:
         """The entry of the configuration that the cluster runs or has on trial, or None if there is none.
 
         It follows from the results. So one written file changes both, and a kill leaves no contradiction.
         """
         latest = self.entries[-1] if self.entries else None
-        return self.last_good if latest is not None and latest.result in _REVERTED_OUTCOMES else latest
+        return self.last_good_entry if latest is not None and latest.result in _REVERTED_OUTCOMES else latest

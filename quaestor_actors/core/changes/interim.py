@@ -22,7 +22,7 @@ def build_interim_spec(new: ClusterSpec, change: ConfigurationChange | None) -> 
     if change is None or (old := change.previous_spec) is None:
         return new
     before, after = index_by_type(old.agents), index_by_type(new.agents)
-    agents = (_merge_agent(before.get(name), after.get(name)) for name in after | before)
+    agents = (_build_interim_agent_spec(before.get(name), after.get(name)) for name in after | before)
     actors = {actor.name: actor for actor in (*new.actors, *old.actors)}
     return replace(
         new,
@@ -43,7 +43,7 @@ def index_by_type(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
     return {agent.agent_type: agent for agent in agents}
 
 
-def waits_for_commit(old: AgentSpec | None, new: AgentSpec) -> bool:
+def changes_only_at_commit(old: AgentSpec | None, new: AgentSpec) -> bool:
     """Return whether an agent changes only at the commit, without a trial.
 
     Jobs do so, because their next run may be a month away.
@@ -54,8 +54,8 @@ def waits_for_commit(old: AgentSpec | None, new: AgentSpec) -> bool:
     return old.job is not None or is_pinned or old.is_builtin_balancer != new.is_builtin_balancer
 
 
-def _merge_agent(old: AgentSpec | None, new: AgentSpec | None) -> AgentSpec | None:
-    if new is None or waits_for_commit(old, new):
+def _build_interim_agent_spec(old: AgentSpec | None, new: AgentSpec | None) -> AgentSpec | None:
+    if new is None or changes_only_at_commit(old, new):
         return old
     if old is None:
         # Its failure fails the change, and must not stop the cluster.

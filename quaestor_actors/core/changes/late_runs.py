@@ -9,47 +9,51 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from quaestor_actors.core.changes.interim import index_by_type
-from quaestor_actors.core.changes.order import add_dependencies, build_graph
+from quaestor_actors.core.changes.order import build_dependency_graph, collect_with_dependencies
 from quaestor_actors.core.changes.progress import ChangeProgress
-from quaestor_actors.core.changes.verdict import StepKind
+from quaestor_actors.core.changes.verdict import ChangeStepKind
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.tree.cluster_agents import ClusterAgents
 
-LateRuns = Mapping[str, tuple[AgentSpec, ...]]
+UnfinishedOneOffSteps = Mapping[str, tuple[AgentSpec, ...]]
 """The specifications of each unfinished one-off step and of its dependencies, by the step's name."""
 
 
-def find_late_runs(progress: ChangeProgress, abandoned_spec: ClusterSpec, cluster: ClusterAgents) -> LateRuns:
+def find_unfinished_one_off_steps(
+    progress: ChangeProgress, abandoned_spec: ClusterSpec, cluster: ClusterAgents
+) -> UnfinishedOneOffSteps:
     """Return the one-off steps that are still running for an abandoned change."""
-    steps = (name for step in progress.change.steps if step.kind is StepKind.RUN for name in step.agents)
+    steps = (name for step in progress.change.steps if step.kind is ChangeStepKind.RUN for name in step.agents)
     if not (
-        running := [name for name in steps if name in progress.stages and cluster.agents[name].report.has_processes]
+        running := [
+            name for name in steps if name in progress.stage_by_agent and cluster.agents[name].report.has_processes
+        ]
     ):
         return {}
     agents = index_by_type(each for each in abandoned_spec.agents if not each.is_builtin_balancer)
-    graph = build_graph(agents)
-    return {step: tuple(agents[name] for name in sorted(add_dependencies(graph, [step]))) for step in running}
+    graph = build_dependency_graph(agents)
+    return {step: tuple(agents[name] for name in sorted(collect_with_dependencies(graph, [step]))) for step in running}
 
 
-def select_still_running(runs: LateRuns, cluster: ClusterAgents) -> LateRuns:
+def select_running_one_off_steps(runs: UnfinishedOneOffSteps, cluster: ClusterAgents) -> UnfinishedOneOffSteps:
     """Return the unfinished one-off steps that may still have a process."""
     return {step: agents for step, agents in runs.items() if cluster.agents[step].report.has_processes is not False}
 
 
-def add_agents_to_spec(spec: ClusterSpec, runs: LateRuns) -> ClusterSpec:
+def add_agents_to_spec(spec: ClusterSpec, runs: UnfinishedOneOffSteps) -> ClusterSpec:
     """Return a cluster specification extended by the agents that unfinished one-off steps need."""
     if not runs:
         return spec
-    known, needed = index_by_type(spec.agents), index_by_type(_list_agents(runs))
+    known, needed = index_by_type(spec.agents), index_by_type(_list_required_agents(runs))
     extra = (replace(each, depends_on=(), essential=False) for name, each in needed.items() if name not in known)
     return replace(spec, agents=(*spec.agents, *extra))
 
 
-def _list_agents(runs: LateRuns) -> Iterable[AgentSpec]:
+def _list_required_agents(runs: UnfinishedOneOffSteps) -> Iterable[AgentSpec]:
     return (agent for agents in runs.values() for agent in agents)
 
 
-def find_blocked_agents(runs: LateRuns) -> dict[str, str]:
+def find_blocked_agents(runs: UnfinishedOneOffSteps) -> dict[str, str]:
     """Return the agents that an unfinished one-off step blocks, each with the reason.
 
     Their members must neither start nor be replaced yet.

@@ -8,14 +8,14 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass, replace
 
-from quaestor_actors.core.changes.conflicts import pair_renamed
+from quaestor_actors.core.changes.conflicts import find_renamed_agent_pairs
 from quaestor_actors.core.changes.interim import index_by_type
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.tree.cluster_agents import ClusterAgents
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LeavingAgents:
+class RemovedAgents:
     """The agents that the root still tracks after a change has removed them."""
 
     jobs: tuple[AgentSpec, ...] = ()
@@ -28,9 +28,9 @@ class LeavingAgents:
         return replace(spec, agents=(*spec.agents, *self.jobs)) if self.jobs else spec
 
 
-def update_leaving_agents(
-    before: LeavingAgents, previous: Iterable[AgentSpec], running: ClusterSpec, wanted: ClusterSpec
-) -> LeavingAgents:
+def update_removed_agents(
+    before: RemovedAgents, previous: Iterable[AgentSpec], running: ClusterSpec, wanted: ClusterSpec
+) -> RemovedAgents:
     """Return the removed agents to track after a new specification has arrived.
 
     Args:
@@ -46,25 +46,25 @@ def update_leaving_agents(
         for agent in index_by_type((*before.jobs, *removed)).values()
         if agent.job is not None and agent.agent_type not in kept
     ]
-    pairs = pair_renamed((agent for name, agent in new.items() if name not in old), removed)
-    return LeavingAgents(
+    pairs = find_renamed_agent_pairs((agent for name, agent in new.items() if name not in old), removed)
+    return RemovedAgents(
         jobs=tuple(jobs), renamed_pairs=before.renamed_pairs | {(a.agent_type, b.agent_type) for a, b in pairs}
     )
 
 
-def forget_jobs(before: LeavingAgents, finished: Container[str]) -> LeavingAgents:
+def forget_finished_jobs(before: RemovedAgents, finished: Container[str]) -> RemovedAgents:
     """Stop tracking the removed jobs that have finished, and will not run again."""
     return replace(before, jobs=tuple(job for job in before.jobs if job.agent_type not in finished))
 
 
-def forget_renamed(before: LeavingAgents, supervised: Container[str]) -> LeavingAgents:
+def forget_unsupervised_pairs(before: RemovedAgents, supervised: Container[str]) -> RemovedAgents:
     """Stop tracking the pairs of renamed agents in which one agent no longer has a supervisor."""
     return replace(
         before, renamed_pairs=frozenset(two for two in before.renamed_pairs if all(name in supervised for name in two))
     )
 
 
-def find_start_blockers(leaving: LeavingAgents, cluster: ClusterAgents) -> Mapping[str, str]:
+def find_start_blockers(leaving: RemovedAgents, cluster: ClusterAgents) -> Mapping[str, str]:
     """Return the renamed agents that must not start yet, each with the agent that must stop first."""
 
     def has_processes(name: str) -> bool | None:

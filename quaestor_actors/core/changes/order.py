@@ -11,7 +11,7 @@ from enum import IntEnum
 from graphlib import TopologicalSorter
 
 from quaestor_actors.core.changes.conflicts import MemberConflict
-from quaestor_actors.core.changes.verdict import ChangeStep, StepKind
+from quaestor_actors.core.changes.verdict import ChangeStep, ChangeStepKind
 from quaestor_actors.core.spec import AgentSpec
 
 
@@ -26,7 +26,7 @@ class TrialRisk(IntEnum):
     GAP = 2
 
 
-def order_steps(
+def build_ordered_steps(
     agents: Mapping[str, AgentSpec],
     risks: Mapping[str, TrialRisk],
     replaced: AbstractSet[str],
@@ -42,26 +42,26 @@ def order_steps(
         replaced: the agents among these whose members get other processes.
         conflicts: the members that stop early.
     """
-    graph = build_graph(agents)
-    urgent = add_dependencies(graph, [name for name, risk in risks.items() if risk is TrialRisk.ONE_OFF])
+    graph = build_dependency_graph(agents)
+    urgent = collect_with_dependencies(graph, [name for name, risk in risks.items() if risk is TrialRisk.ONE_OFF])
     proofs = [
         ChangeStep(
-            kind=StepKind.RUN if risks[names[0]] is TrialRisk.ONE_OFF else StepKind.PROVE,
+            kind=ChangeStepKind.RUN if risks[names[0]] is TrialRisk.ONE_OFF else ChangeStepKind.PROVE,
             agents=names,
             released=tuple(dict.fromkeys(each.member for each in conflicts if each.agent in names)),
         )
-        for names in _group_by_rank(graph, {name: (name not in urgent, risk) for name, risk in risks.items()})
+        for names in _group_agents_by_risk(graph, {name: (name not in urgent, risk) for name, risk in risks.items()})
     ]
-    replacements = _group_by_rank(graph, {name: (False, risks[name]) for name in replaced})
-    return (*proofs, *(ChangeStep(kind=StepKind.REPLACE, agents=names) for names in replacements))
+    replacements = _group_agents_by_risk(graph, {name: (False, risks[name]) for name in replaced})
+    return (*proofs, *(ChangeStep(kind=ChangeStepKind.REPLACE, agents=names) for names in replacements))
 
 
-def build_graph(agents: Mapping[str, AgentSpec]) -> dict[str, list[str]]:
+def build_dependency_graph(agents: Mapping[str, AgentSpec]) -> dict[str, list[str]]:
     """Return the dependencies of each agent among these agents."""
     return {name: [other for other, _ in agent.depends_on if other in agents] for name, agent in agents.items()}
 
 
-def add_dependencies(graph: Mapping[str, list[str]], names: list[str]) -> set[str]:
+def collect_with_dependencies(graph: Mapping[str, list[str]], names: list[str]) -> set[str]:
     """Return the named agents together with all their direct and indirect dependencies."""
     found, left = set(names), list(names)
     while left:
@@ -71,7 +71,7 @@ def add_dependencies(graph: Mapping[str, list[str]], names: list[str]) -> set[st
     return found
 
 
-def _group_by_rank(
+def _group_agents_by_risk(
     graph: Mapping[str, list[str]], ranks: Mapping[str, tuple[bool, TrialRisk]]
 ) -> Iterator[tuple[str, ...]]:
     """Yield the agents in groups of equal rank, in dependency order and with the lowest risk first.

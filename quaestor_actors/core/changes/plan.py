@@ -6,9 +6,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from quaestor_actors.core.agent.launch import LAUNCH_FIELDS, compute_fingerprints
+from quaestor_actors.core.agent.launch import LAUNCH_SPEC_FIELD_NAMES, compute_launch_fingerprints
 from quaestor_actors.core.changes.differences import ValueChange, describe_changes, diff_specs, format_ranges
-from quaestor_actors.core.etcd.agent import find_etcd_agent, find_managed_etcd, has_other_members, read_flags
+from quaestor_actors.core.etcd.agent import find_etcd_agent, find_managed_etcd, is_multi_host_etcd, read_etcd_flags
 from quaestor_actors.core.etcd.majority import compute_majority, format_address_list
 from quaestor_actors.core.keys.cluster import ClusterKeys
 from quaestor_actors.core.keys.declaration import ChangeEffect
@@ -17,7 +17,7 @@ from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.restart import Strategy
 from quaestor_actors.core.spec import ActorSpec, AgentSpec, BalancerSpec, ClusterSpec, ShutdownAction
 from quaestor_actors.core.states import (
-    PlanVerb,
+    PlanActionKind,
 )
 from quaestor_actors.core.tree.user_actor_hosts import select_local_actors
 from quaestor_actors.core.wire_message import WireMessage
@@ -32,13 +32,13 @@ _IMMUTABLE_SETTINGS: Final = {
 }
 """The readable name of each setting that cannot change while the cluster runs, by field name."""
 
-CANARY_SUBJECT: Final = "canary"
+CANARY_ACTION_SUBJECT: Final = "canary"
 """The subject of the plan action that changes the number of canaries of the configuration on trial."""
 
 _MAX_LISTED_MEMBERS: Final = 3
 """The maximum number of members with the same change that a plan lists on separate lines."""
 
-_IMMUTABLE_REASON: Final = "its actors were started with that; stop it on this host, and start it again"
+_IMMUTABLE_SETTING_REASON: Final = "its actors were started with that; stop it on this host, and start it again"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,7 +48,7 @@ class PlanAction(WireMessage):
     subject: str
     """The name of what the action affects: an agent, member, actor, the balancer, registry or cluster."""
     verb: str
-    """The kind of action, such as `start` or `replace`, as the value of a `PlanVerb`."""
+    """The kind of action, such as `start` or `replace`, as the value of a `PlanActionKind`."""
     detail: str
     """A readable description of the values that change. It goes into logs, so it contains no secrets."""
     changes: tuple[ValueChange, ...] = ()
@@ -83,7 +83,7 @@ def build_plan(old: ClusterSpec, new: ClusterSpec) -> ChangePlan:
     """Return the changes from one specification to another."""
     if (refusal := _explain_refusal(old, new)) is not None:
         return ChangePlan(refusal=refusal)
-    new = with_previous_order(old, new)
+    new = with_previous_env_order(old, new)
     actions = []
     settings = diff_specs(old, new, without={"agents", "actors", "balancer", "static_agents", "stores"})
     if settings := (*settings, *_diff_agent_order(old, new)):
@@ -91,11 +91,13 @@ def build_plan(old: ClusterSpec, new: ClusterSpec) -> ChangePlan:
     before = {agent.agent_type: agent for agent in old.agents if not agent.is_builtin_balancer}
     after = {agent.agent_type: agent for agent in new.agents if not agent.is_builtin_balancer}
     for name, agent in before.items():
-        actions.extend(_plan_removed_agent(agent) if name not in after else _plan_kept_agent(agent, after[name]))
+        actions.extend(_plan_removed_agent(agent) if name not in after else _plan_existing_agent(agent, after[name]))
     for name, agent in after.items():
         if name not in before:
             actions.append(
-                PlanAction(subject=name, verb=PlanVerb.START.value, detail=f"{_describe_member_count(agent)}, added")
+                PlanAction(
+                    subject=name, verb=PlanActionKind.START.value, detail=f"{_describe_member_count(agent)}, added"
+                )
             )
     actions.extend(_plan_actors(select_local_actors(old), select_local_actors(new)))
     actions.extend(_plan_balancer(old.balancer, new.balancer))
@@ -107,18 +109,18 @@ def build_plan(old: ClusterSpec, new: ClusterSpec) -> ChangePlan:
     return ChangePlan(actions=tuple(actions))
 
 
-def with_previous_order(old: ClusterSpec, new: ClusterSpec) -> ClusterSpec:
+def with_previous_env_order(old: ClusterSpec, new: ClusterSpec) -> ClusterSpec:
     """Return the new specification with unchanged environment variables and rlimits in their old order.
 
     The order is part of a member's fingerprint, but no reason to replace the member.
     """
     previous = {agent.agent_type: agent for agent in old.agents}
     return replace(
-        new, agents=tuple(_with_order_from(previous.get(agent.agent_type, agent), agent) for agent in new.agents)
+        new, agents=tuple(_with_env_order_from(previous.get(agent.agent_type, agent), agent) for agent in new.agents)
     )
 
 
-def _with_order_from(old: AgentSpec, new: AgentSpec) -> AgentSpec:
+def _with_env_order_from(old: AgentSpec, new: AgentSpec) -> AgentSpec:
     environment = old.environment if dict(old.environment) == dict(new.environment) else new.environment
     return replace(
         new, environment=environment, rlimits=old.rlimits if dict(old.rlimits) == dict(new.rlimits) else new.rlimits
@@ -171,20 +173,20 @@ def _explain_refusal(old: ClusterSpec, new: ClusterSpec) -> str | None:
         return f"the cluster is called {old.name!r}, and its name cannot change to {new.name!r} while it runs"
     if not has_no_new_missing_prerequisite(old, new):
         return "; ".join(new.lacks)
-    before, after = _strip_capabilities(old), _strip_capabilities(new)
+    before, after = _strip_host_capabilities(old), _strip_host_capabilities(new)
     if fixed := [
         name for field, name in _IMMUTABLE_SETTINGS.items() if getattr(before, field) != getattr(after, field)
     ]:
-        return f"{' and '.join(fixed)} cannot change while the cluster runs, as {_IMMUTABLE_REASON}"
-    if old.hosts and _has_floating_agents(old) and _has_floating_agents(new) and _is_another_store(old, new):
+        return f"{' and '.join(fixed)} cannot change while the cluster runs, as {_IMMUTABLE_SETTING_REASON}"
+    if old.hosts and _has_floating_agents(old) and _has_floating_agents(new) and _has_different_etcd(old, new):
         return (
             "etcd cannot change while members float, as hosts with different etcds would run the same members; "
             "stop the cluster on all hosts, or keep an endpoint of the old etcd"
         )
-    return _refuse_other_data(old, new) or _refuse_other_etcd_hosts(old, new)
+    return _check_etcd_data_directory(old, new) or _check_etcd_keeps_majority(old, new)
 
 
-def _refuse_other_data(old: ClusterSpec, new: ClusterSpec) -> str | None:
+def _check_etcd_data_directory(old: ClusterSpec, new: ClusterSpec) -> str | None:
     """Return an error if a change moves a single-member etcd to another data directory, else None.
 
     That etcd would begin empty in the new directory.
@@ -193,8 +195,8 @@ def _refuse_other_data(old: ClusterSpec, new: ClusterSpec) -> str | None:
     if before is None or after is None or not (before.process_count and after.process_count):
         return None
     is_kept = find_managed_etcd(old) is not None or find_managed_etcd(new) is not None
-    first, second = (read_flags(each).get("data-dir", "default.etcd") for each in (before, after))
-    if not is_kept or has_other_members(before) or first == second:
+    first, second = (read_etcd_flags(each).get("data-dir", "default.etcd") for each in (before, after))
+    if not is_kept or is_multi_host_etcd(before) or first == second:
         return None
     return (
         f"etcd has its data in {first}, and would continue with {second}; keep the directory in dataDirectory, or run "
@@ -202,7 +204,7 @@ def _refuse_other_data(old: ClusterSpec, new: ClusterSpec) -> str | None:
     )
 
 
-def _refuse_other_etcd_hosts(old: ClusterSpec, new: ClusterSpec) -> str | None:
+def _check_etcd_keeps_majority(old: ClusterSpec, new: ClusterSpec) -> str | None:
     """Return an error if a change leaves less than a majority of the cluster's etcd hosts, else None.
 
     Too few etcd members would be left to pass the data on.
@@ -218,7 +220,7 @@ def _refuse_other_etcd_hosts(old: ClusterSpec, new: ClusterSpec) -> str | None:
     )
 
 
-def _strip_capabilities(spec: ClusterSpec) -> ClusterSpec:
+def _strip_host_capabilities(spec: ClusterSpec) -> ClusterSpec:
     # No process was started with them: they only decide on which hosts user actors run.
     return replace(spec, hosts=tuple(replace(host, capabilities=()) for host in spec.hosts))
 
@@ -227,7 +229,7 @@ def _has_floating_agents(spec: ClusterSpec) -> bool:
     return any(agent.floating is not None for agent in spec.agents)
 
 
-def _is_another_store(old: ClusterSpec, new: ClusterSpec) -> bool:
+def _has_different_etcd(old: ClusterSpec, new: ClusterSpec) -> bool:
     before, after = ({endpoint for store in spec.stores[:1] for endpoint in store.endpoints} for spec in (old, new))
     return not before & after
 
@@ -243,22 +245,25 @@ def _plan_removed_agent(agent: AgentSpec) -> list[PlanAction]:
     return [
         PlanAction(
             subject=agent.agent_type,
-            verb=PlanVerb.STOP.value,
+            verb=PlanActionKind.STOP.value,
             detail=(f"{_describe_member_count(agent)}, no longer configured"),
         )
     ]
 
 
-def _plan_kept_agent(old: AgentSpec, new: AgentSpec) -> list[PlanAction]:
+def _plan_existing_agent(old: AgentSpec, new: AgentSpec) -> list[PlanAction]:
     if old.floating is not None and new.floating is not None:
         # The coordinator decides which members run here; only the highest number comes from the configuration.
         numbers = tuple(number for number in old.numbers or () if number <= new.process_count)
         new = replace(new, numbers=numbers, tokens=tuple(token for each in numbers if (token := old.token(each))))
-    before, after = compute_fingerprints(old), compute_fingerprints(new)
+    before, after = compute_launch_fingerprints(old), compute_launch_fingerprints(new)
     # The count of a floating agent is part of `floating`.
     count = diff_specs(old, new, only={"process_count"} if new.floating is None else ())
-    ports, started_with = diff_specs(old, new, only={"ports"}), diff_specs(old, new, only=LAUNCH_FIELDS - {"ports"})
-    settings = diff_specs(old, new, without=LAUNCH_FIELDS | {"process_count"})
+    ports, started_with = (
+        diff_specs(old, new, only={"ports"}),
+        diff_specs(old, new, only=LAUNCH_SPEC_FIELD_NAMES - {"ports"}),
+    )
+    settings = diff_specs(old, new, without=LAUNCH_SPEC_FIELD_NAMES | {"process_count"})
     replaced = [
         _build_action(
             name,
@@ -297,13 +302,13 @@ def _build_action(subject: str, operation: str, changes: tuple[ValueChange, ...]
 
 def _plan_actors(old: Mapping[str, ActorSpec], new: Mapping[str, ActorSpec]) -> list[PlanAction]:
     actions = [
-        PlanAction(subject=name, verb=PlanVerb.STOP.value, detail="actor, no longer configured here")
+        PlanAction(subject=name, verb=PlanActionKind.STOP.value, detail="actor, no longer configured here")
         for name in old
         if name not in new
     ]
     for name, actor in new.items():
         if name not in old:
-            actions.append(PlanAction(subject=name, verb=PlanVerb.START.value, detail="actor, added"))
+            actions.append(PlanAction(subject=name, verb=PlanActionKind.START.value, detail="actor, added"))
         elif changes := diff_specs(old[name], actor):
             operation = "change" if actor.made_of == old[name].made_of else "replace"
             action = _build_action(name, operation, changes)
@@ -315,9 +320,9 @@ def _plan_balancer(old: BalancerSpec | None, new: BalancerSpec | None) -> list[P
     if old == new:
         return []
     if new is None:
-        return [PlanAction(subject="balancer", verb=PlanVerb.STOP.value, detail="no longer configured")]
+        return [PlanAction(subject="balancer", verb=PlanActionKind.STOP.value, detail="no longer configured")]
     if old is None:
-        return [PlanAction(subject="balancer", verb=PlanVerb.START.value, detail="added")]
+        return [PlanAction(subject="balancer", verb=PlanActionKind.START.value, detail="added")]
     return [_build_action("balancer", "replace", diff_specs(old, new))]
 
 
@@ -331,9 +336,9 @@ def has_no_new_missing_prerequisite(running: ClusterSpec, changed: ClusterSpec) 
         running: the specification of the running cluster.
         changed: the new specification. Its field `lacks` lists the files, programs and users that are missing.
     """
-    known = set(_list_external_names(running))
+    known = set(_list_prerequisite_names(running))
     programs = {agent.executable for agent in running.agents}
-    fresh = {name for name in _list_external_names(changed) if name not in known}
+    fresh = {name for name in _list_prerequisite_names(changed) if name not in known}
     for agent in changed.agents:
         # A program that is configured without a path may be in any of these places.
         if not programs & {agent.executable, *agent.places}:
@@ -341,7 +346,7 @@ def has_no_new_missing_prerequisite(running: ClusterSpec, changed: ClusterSpec) 
     return not any(name in complaint for complaint in changed.lacks for name in fresh)
 
 
-def _list_external_names(spec: ClusterSpec) -> Iterator[str]:
+def _list_prerequisite_names(spec: ClusterSpec) -> Iterator[str]:
     """Yield the files, directories, users and modules that a specification needs on the machine.
 
     The programs of agents are not included.

@@ -12,23 +12,25 @@ from typing import Final
 
 from quaestor_actors.core.agent import one_off
 from quaestor_actors.core.agent.launch import build_launch_spec
-from quaestor_actors.core.agent.rules import explain_no_successor
+from quaestor_actors.core.agent.rules import explain_why_no_successors
 from quaestor_actors.core.changes import interim, plan, scaling
 from quaestor_actors.core.changes.conflicts import MemberConflict, find_conflicts, has_same_program
-from quaestor_actors.core.changes.order import TrialRisk, order_steps
+from quaestor_actors.core.changes.order import TrialRisk, build_ordered_steps
 from quaestor_actors.core.changes.plan import ChangePlan, PlanAction
-from quaestor_actors.core.changes.verdict import Canary, ChangeStep, ConfigurationChange, StepKind, describe_steps
+from quaestor_actors.core.changes.verdict import Canary, ChangeStep, ChangeStepKind, ConfigurationChange, describe_steps
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.probe import ProbeKind, can_distinguish_processes
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.states import (
-    PlanVerb,
+    PlanActionKind,
 )
 
-OVERLAP_EFFECT: Final = "two processes run for a moment"
-NO_UNDO_EFFECT: Final = "a rollback does not undo what it has done"
-_NOT_RUN_EFFECT: Final = f"it does not run; {NO_UNDO_EFFECT}"
-_SHARED_PORT_EFFECT: Final = f"{OVERLAP_EFFECT} on one port, so clients reach the new one before its health check"
+OVERLAP_IMPACT_TEXT: Final = "two processes run for a moment"
+NO_UNDO_IMPACT_TEXT: Final = "a rollback does not undo what it has done"
+_NOT_RUN_IMPACT_TEXT: Final = f"it does not run; {NO_UNDO_IMPACT_TEXT}"
+_SHARED_PORT_IMPACT_TEXT: Final = (
+    f"{OVERLAP_IMPACT_TEXT} on one port, so clients reach the new one before its health check"
+)
 _DIGEST_LENGTH: Final = 10
 
 
@@ -43,7 +45,7 @@ class RunningMember:
     """Whether the member runs with the configuration that is on trial."""
     port: int | None = None
     """The port of the member's process, which may come from an unfinished change."""
-    shares_port: bool = False
+    can_share_port: bool = False
     """Whether the member listens on its fixed port, and a second process can do so, too."""
 
 
@@ -74,12 +76,12 @@ def plan_change(
         is_rollback: the new one was good before, so its one-off steps do not run again.
         canary: how many members get it; None: all.
     """
-    new = plan.with_previous_order(current, new)
+    new = plan.with_previous_env_order(current, new)
     is_same, current = new in (current, scaling.undo_scaling(current)), _with_local_floating_members(current, members)
     direct = plan.build_plan(current, new)
     if direct.refusal is not None:
         return PlannedChange(plan=direct)
-    if is_same and not (change is not None and change.failure):
+    if is_same and not (change is not None and change.failure_reason):
         steps = () if change is None else change.steps
         if canary is not None and any(step.released for step in steps):
             return PlannedChange(
@@ -90,7 +92,7 @@ def plan_change(
             direct = ChangePlan(
                 actions=(
                     *direct.actions,
-                    PlanAction(subject=plan.CANARY_SUBJECT, verb=PlanVerb.CHANGE.value, detail=detail),
+                    PlanAction(subject=plan.CANARY_ACTION_SUBJECT, verb=PlanActionKind.CHANGE.value, detail=detail),
                 )
             )
         return PlannedChange(plan=_add_digest(direct, current, new), steps=steps)
@@ -100,7 +102,7 @@ def plan_change(
         else _with_local_floating_members(change.previous_spec, members)
     )
     undone = () if old is current else direct.actions
-    if change is not None and change.canary is None and not change.failure:
+    if change is not None and change.canary is None and not change.failure_reason:
         # The change continues while an operator reads the plan, so any of its members may have it by then.
         moving = {name for step in change.steps for name in step.agents}
         names = (name for agent in current.agents if agent.agent_type in moving for name in agent.members)
@@ -138,14 +140,17 @@ def plan_rollback(running: ClusterSpec, failed: ClusterSpec, good: ClusterSpec) 
     """
     one_offs = failed.one_off_steps | good.one_off_steps
     processes = (
-        replace(each, verb=PlanVerb.CHANGE.value, effect=_NOT_RUN_EFFECT)
-        if each.verb == PlanVerb.REPLACE and _parse_agent_name(each.subject) in one_offs
+        replace(each, verb=PlanActionKind.CHANGE.value, effect=_NOT_RUN_IMPACT_TEXT)
+        if each.verb == PlanActionKind.REPLACE and _parse_agent_name(each.subject) in one_offs
         else each
         for each in plan.build_plan(running, good).actions
-        if each.verb != PlanVerb.CHANGE
+        if each.verb != PlanActionKind.CHANGE
     )
     return ChangePlan(
-        actions=(*processes, *(each for each in plan.build_plan(failed, good).actions if each.verb == PlanVerb.CHANGE))
+        actions=(
+            *processes,
+            *(each for each in plan.build_plan(failed, good).actions if each.verb == PlanActionKind.CHANGE),
+        )
     )
 
 
@@ -155,13 +160,15 @@ def _with_local_floating_members(spec: ClusterSpec, members: Mapping[str, Runnin
     Their fencing tokens do not matter for a plan.
     """
 
-    def place(agent: AgentSpec) -> AgentSpec:
+    def with_local_members(agent: AgentSpec) -> AgentSpec:
         numbers = tuple(
             n for n in range(1, agent.process_count + 1) if str(MemberName.build(agent.agent_type, n)) in members
         )
         return replace(agent, numbers=numbers, tokens=numbers)
 
-    return replace(spec, agents=tuple(each if each.floating is None else place(each) for each in spec.agents))
+    return replace(
+        spec, agents=tuple(each if each.floating is None else with_local_members(each) for each in spec.agents)
+    )
 
 
 def _add_undo_actions(
@@ -174,7 +181,7 @@ def _add_undo_actions(
     }
     return (
         *actions,
-        *(each for each in from_trial if each.subject in changed - named and each.verb != PlanVerb.CHANGE),
+        *(each for each in from_trial if each.subject in changed - named and each.verb != PlanActionKind.CHANGE),
     )
 
 
@@ -198,14 +205,14 @@ class _ChangePlanner:
     def __init__(
         self, old: ClusterSpec, new: ClusterSpec, members: Mapping[str, RunningMember], *, is_rollback: bool
     ) -> None:
-        self._old, self._new, self._members, self._is_rollback = old, new, members, is_rollback
+        self._old_spec, self._new_spec, self._members, self._is_rollback = old, new, members, is_rollback
         self._old_agents = interim.index_by_type(each for each in old.agents if not each.is_builtin_balancer)
         self._new_agents = interim.index_by_type(each for each in new.agents if not each.is_builtin_balancer)
-        self._one_offs = new.one_off_steps
+        self._one_off_steps = new.one_off_steps
         self._agents_on_trial = {
             name: agent
             for name, agent in self._new_agents.items()
-            if not interim.waits_for_commit(self._old_agents.get(name), agent)
+            if not interim.changes_only_at_commit(self._old_agents.get(name), agent)
         }
         self.conflicts = [
             each for each in find_conflicts(self._old_agents, self._new_agents) if each.agent in self._agents_on_trial
@@ -216,18 +223,20 @@ class _ChangePlanner:
             self._conflicts_by_subject.setdefault(_parse_agent_name(each.member), each)
         self._agents_with_conflicts = {each.agent for each in self.conflicts}
         risks = {
-            name: risk for name, agent in self._agents_on_trial.items() if (risk := self._find_risk(agent)) is not None
+            name: risk
+            for name, agent in self._agents_on_trial.items()
+            if (risk := self._find_trial_risk(agent)) is not None
         }
         replaced = {
             name
             for name, risk in risks.items()
             if risk is not TrialRisk.ONE_OFF and self._replaces_processes(self._new_agents[name])
         }
-        self.steps = order_steps(self._new_agents, risks, replaced, self.conflicts)
+        self.steps = build_ordered_steps(self._new_agents, risks, replaced, self.conflicts)
         self._step_by_agent = {
             name: at for at, step in reversed(list(enumerate(self.steps, 1))) for name in step.agents
         }
-        self._one_offs_to_run = {name for step in self.steps if step.kind is StepKind.RUN for name in step.agents}
+        self._one_offs_to_run = {name for step in self.steps if step.kind is ChangeStepKind.RUN for name in step.agents}
         self._commit_step = len(self.steps) + 1 if self.steps else 0
 
     # The agents that have something to prove
@@ -241,22 +250,26 @@ class _ChangePlanner:
         first, second = (build_launch_spec(replace(each, tokens=(), ports=()), 1) for each in (old, agent))
         return count > 0 and (before != after or first != second)
 
-    def _find_risk(self, agent: AgentSpec) -> TrialRisk | None:
+    def _find_trial_risk(self, agent: AgentSpec) -> TrialRisk | None:
         name, old = agent.agent_type, self._old_agents.get(agent.agent_type)
         replaces = self._replaces_processes(agent)
         has_new_processes = old is None or replaces or agent.process_count > old.process_count
-        if name in self._one_offs:
+        if name in self._one_off_steps:
             members = [self._members[each] for each in (old or agent).members if each in self._members]
             has_completed = all(each.has_completed or each.is_stopped for each in members)
             is_kept = has_completed and (not has_new_processes or (self._is_rollback and old is not None))
             return None if is_kept else TrialRisk.ONE_OFF
         if name in self._agents_with_conflicts or (
-            old is not None and replaces and any(map(self._explain_gap, old.members))
+            old is not None and replaces and any(map(self._explain_downtime, old.members))
         ):
             return TrialRisk.GAP
-        return TrialRisk.NONE if has_new_processes or (old is not None and self._has_new_check(old, agent)) else None
+        return (
+            TrialRisk.NONE
+            if has_new_processes or (old is not None and self._has_new_health_check(old, agent))
+            else None
+        )
 
-    def _has_new_check(self, old: AgentSpec, new: AgentSpec) -> bool:
+    def _has_new_health_check(self, old: AgentSpec, new: AgentSpec) -> bool:
         before, after = (
             (
                 agent.probe,
@@ -266,11 +279,11 @@ class _ChangePlanner:
                 spec.heartbeat_interval_s,
                 spec.response_timeout_s,
             )
-            for agent, spec in ((old, self._old), (new, self._new))
+            for agent, spec in ((old, self._old_spec), (new, self._new_spec))
         )
         return new.probe.kind is not ProbeKind.NONE and before != after
 
-    def _explain_gap(self, member: str) -> str:
+    def _explain_downtime(self, member: str) -> str:
         """Return why a member must stop before its new process starts, or "" if it need not.
 
         It need not if it gets a successor, or is removed.
@@ -282,12 +295,14 @@ class _ChangePlanner:
         if number > new.process_count:
             return ""
         if old.never_run_twice:
-            return explain_no_successor(old)
+            return explain_why_no_successors(old)
         port = new.ports[number - 1] if new.ports else None
         running = self._members.get(member, RunningMember())
         keeps_port = port is not None and port in {*old.ports[number - 1 : number], running.port}
-        is_shared = running.shares_port and can_distinguish_processes(new.probe, new.environment)
-        return explain_no_successor(new) or (f"port {port} cannot be shared" if keeps_port and not is_shared else "")
+        is_shared = running.can_share_port and can_distinguish_processes(new.probe, new.environment)
+        return explain_why_no_successors(new) or (
+            f"port {port} cannot be shared" if keeps_port and not is_shared else ""
+        )
 
     # The actions
 
@@ -295,15 +310,17 @@ class _ChangePlanner:
         """Return the actions, each annotated with its step number and impact, sorted by step."""
         actions = tuple(actions)
         starting = {
-            _parse_agent_name(each.subject) for each in actions if each.verb in {PlanVerb.START, PlanVerb.REPLACE}
+            _parse_agent_name(each.subject)
+            for each in actions
+            if each.verb in {PlanActionKind.START, PlanActionKind.REPLACE}
         }
         again = [
-            PlanAction(subject=name, verb=PlanVerb.START.value, detail="it has not completed")
+            PlanAction(subject=name, verb=PlanActionKind.START.value, detail="it has not completed")
             for name in self._new_agents
             if actions and name in self._one_offs_to_run - starting
         ]
-        merged = interim.build_interim_spec(self._new, ConfigurationChange(number=0, previous_spec=self._old))
-        without_agents = (replace(each, agents=()) for each in (self._old, merged))
+        merged = interim.build_interim_spec(self._new_spec, ConfigurationChange(number=0, previous_spec=self._old_spec))
+        without_agents = (replace(each, agents=()) for each in (self._old_spec, merged))
         at_once = {each.subject for each in plan.build_plan(*without_agents).actions}
         explained = (self._annotate_action(each, is_at_once=each.subject in at_once) for each in (*actions, *again))
         return tuple(sorted(explained, key=lambda each: each.step))
@@ -311,17 +328,17 @@ class _ChangePlanner:
     def _annotate_action(self, action: PlanAction, *, is_at_once: bool) -> PlanAction:
         name = _parse_agent_name(action.subject)
         if name not in self._old_agents and name not in self._new_agents:
-            if (action.subject, action.verb) == ("balancer", PlanVerb.REPLACE):
+            if (action.subject, action.verb) == ("balancer", PlanActionKind.REPLACE):
                 action = replace(action, effect="it restarts, and gives clients no answer meanwhile", has_gap=True)
             return action if is_at_once else replace(action, step=self._commit_step)
-        if action.verb == PlanVerb.STOP:
+        if action.verb == PlanActionKind.STOP:
             return self._annotate_stop(action, name)
         if name not in self._agents_on_trial:
             return replace(action, step=self._commit_step)
-        if name in self._one_offs and action.verb != PlanVerb.CHANGE:
+        if name in self._one_off_steps and action.verb != PlanActionKind.CHANGE:
             return self._annotate_one_off(action, name)
         action = replace(action, step=self._step_by_agent.get(name, 0))
-        return self._annotate_replacement(action, name) if action.verb == PlanVerb.REPLACE else action
+        return self._annotate_replacement(action, name) if action.verb == PlanActionKind.REPLACE else action
 
     def _annotate_stop(self, action: PlanAction, name: str) -> PlanAction:
         if (conflict := self._conflicts_by_subject.get(action.subject)) is not None:
@@ -330,47 +347,54 @@ class _ChangePlanner:
         old, effect = self._old_agents.get(name), ""
         if old is not None and old.job is not None:
             effect = "a run that has begun may finish"
-        elif self._is_rollback and name in self._old.one_off_steps:
-            effect = NO_UNDO_EFFECT
+        elif self._is_rollback and name in self._old_spec.one_off_steps:
+            effect = NO_UNDO_IMPACT_TEXT
         elif old is not None and old.floating is not None:
             effect = "it stops on all hosts when the coordinator has the change"
         elif (
             old is not None
             and name not in self._new_agents
             and old.process_count
-            and name not in self._old.one_off_steps
+            and name not in self._old_spec.one_off_steps
         ):
             added = (agent for other, agent in self._agents_on_trial.items() if other not in self._old_agents)
             effect = next(
-                (f"{OVERLAP_EFFECT}, as {a.agent_type} starts first" for a in added if has_same_program(old, a)), ""
+                (f"{OVERLAP_IMPACT_TEXT}, as {a.agent_type} starts first" for a in added if has_same_program(old, a)),
+                "",
             )
         return replace(action, step=self._commit_step, effect=effect)
 
     def _annotate_one_off(self, action: PlanAction, name: str) -> PlanAction:
         if name not in self._one_offs_to_run:
-            return replace(action, verb=PlanVerb.CHANGE.value, step=self._commit_step, effect=_NOT_RUN_EFFECT)
-        limit_s = self._new_agents[name].max_run_s or one_off.DEFAULT_MAX_RUN_S
+            return replace(
+                action, verb=PlanActionKind.CHANGE.value, step=self._commit_step, effect=_NOT_RUN_IMPACT_TEXT
+            )
+        limit_s = self._new_agents[name].max_run_s or one_off.DEFAULT_ONE_OFF_TIMEOUT_S
         return replace(
-            action, step=self._step_by_agent[name], effect=f"must complete within {limit_s:g} s; {NO_UNDO_EFFECT}"
+            action, step=self._step_by_agent[name], effect=f"must complete within {limit_s:g} s; {NO_UNDO_IMPACT_TEXT}"
         )
 
     def _annotate_replacement(self, action: PlanAction, name: str) -> PlanAction:
         member, agent = self._members.get(action.subject, RunningMember()), self._new_agents[name]
         if member.is_stopped:
             later = f"{action.detail}; it is stopped, and changes at its next start"
-            return replace(action, verb=PlanVerb.CHANGE.value, detail=later, step=self._commit_step)
+            return replace(action, verb=PlanActionKind.CHANGE.value, detail=later, step=self._commit_step)
         if member.has_completed:
             return action
-        if not (why := self._explain_gap(action.subject) if name in self._old_agents else explain_no_successor(agent)):
+        if not (
+            why := self._explain_downtime(action.subject)
+            if name in self._old_agents
+            else explain_why_no_successors(agent)
+        ):
             is_shared = (
-                member.shares_port
+                member.can_share_port
                 and member.port == build_launch_spec(agent, MemberName.parse(action.subject).number).port
             )
-            return replace(action, effect=_SHARED_PORT_EFFECT if is_shared else OVERLAP_EFFECT)
+            return replace(action, effect=_SHARED_PORT_IMPACT_TEXT if is_shared else OVERLAP_IMPACT_TEXT)
         is_only = agent.process_count <= agent.recycling.max_unavailable
         effect = f"stops first, because {why}{'; no member serves meanwhile' if is_only else ''}"
         conflict = self._conflicts_by_subject.get(action.subject)
         if conflict is not None and self._step_by_agent[conflict.agent] > action.step:
             # Its own agent is tried before the one that needs its place.
-            effect = f"{OVERLAP_EFFECT}; then it {effect}"
+            effect = f"{OVERLAP_IMPACT_TEXT}; then it {effect}"
         return replace(action, effect=effect, has_gap=True)

@@ -13,9 +13,9 @@ from types import MappingProxyType
 from quaestor_actors.core.agent.trial import TrialStage
 from quaestor_actors.core.changes.verdict import (
     ChangeStep,
+    ChangeStepKind,
     ChangeVerdict,
     ConfigurationChange,
-    StepKind,
     describe_steps,
 )
 from quaestor_actors.core.hosts.selector import format_member_list
@@ -28,37 +28,37 @@ class ChangeProgress:
     """The progress of a configuration change through its steps."""
 
     change: ConfigurationChange
-    steps_begun: int = 0
+    started_step_count: int = 0
     """The number of the change's steps that have begun."""
-    stages: Mapping[str, TrialStage] = field(default_factory=lambda: MappingProxyType({}))
+    stage_by_agent: Mapping[str, TrialStage] = field(default_factory=lambda: MappingProxyType({}))
     """The trial stage that each agent may reach, according to the steps that have begun."""
-    released_members: frozenset[str] = frozenset()
+    early_stopped_members: frozenset[str] = frozenset()
     """The members that were stopped early by the steps that have begun."""
-    awaited_one_offs: tuple[str, ...] = ()
+    awaited_one_off_steps: tuple[str, ...] = ()
     """One-off steps of an earlier change that have to end before the first step begins."""
     is_finished: bool = False
     verdict: ChangeVerdict | None = None
 
     @property
-    def failure(self) -> str:
+    def failure_reason(self) -> str:
         """The reason why the change has failed and no agent may continue with it, or "" if they may."""
-        return self.change.failure or ("" if self.verdict is None else self.verdict.error)
+        return self.change.failure_reason or ("" if self.verdict is None else self.verdict.error)
 
     @property
     def step_description(self) -> str:
         """A readable description of the change's current step, or "" if there is none."""
-        if self.awaited_one_offs:
-            return f"waiting for the previous run of {format_member_list(self.awaited_one_offs)}"
-        if not self.steps_begun or self.verdict is not None or self.failure:
+        if self.awaited_one_off_steps:
+            return f"waiting for the previous run of {format_member_list(self.awaited_one_off_steps)}"
+        if not self.started_step_count or self.verdict is not None or self.failure_reason:
             return ""
         titles = describe_steps(self.change.steps)
-        return f"step {self.steps_begun} of {len(titles)}: {titles[self.steps_begun - 1]}"
+        return f"step {self.started_step_count} of {len(titles)}: {titles[self.started_step_count - 1]}"
 
     def get_agent_stage(self, agent: str) -> TrialStage:
         """Return the stage up to which an agent may apply the change."""
-        if self.change.previous_spec is None or (self.is_finished and agent in self.stages):
+        if self.change.previous_spec is None or (self.is_finished and agent in self.stage_by_agent):
             return TrialStage.REPLACE
-        return self.stages.get(agent, TrialStage.WAIT)
+        return self.stage_by_agent.get(agent, TrialStage.WAIT)
 
 
 def sync_progress(
@@ -68,39 +68,42 @@ def sync_progress(
     if change is None:
         return None
     if awaited_one_offs:
-        return ChangeProgress(change=change, awaited_one_offs=awaited_one_offs)
-    if before is None or before.change.number != change.number or before.awaited_one_offs:
+        return ChangeProgress(change=change, awaited_one_off_steps=awaited_one_offs)
+    if before is None or before.change.number != change.number or before.awaited_one_off_steps:
         return _begin_next_step(ChangeProgress(change=change))
-    if before.change.canary == change.canary or before.failure:
+    if before.change.canary == change.canary or before.failure_reason:
         return replace(before, change=change)
-    # Reports from before tell nothing about the new number of members: see `AgentReport.most`.
-    replacing = (at for at, step in enumerate(change.steps) if step.kind is StepKind.REPLACE)
-    first = min(next(replacing, len(change.steps)), before.steps_begun - 1)
-    stages = {name: min(stage, TrialStage.PROVE) for name, stage in before.stages.items()}
+    # Reports from before tell nothing about the new number of members: see `AgentReport.canary_count`.
+    replacing = (at for at, step in enumerate(change.steps) if step.kind is ChangeStepKind.REPLACE)
+    first = min(next(replacing, len(change.steps)), before.started_step_count - 1)
+    stages = {name: min(stage, TrialStage.PROVE) for name, stage in before.stage_by_agent.items()}
     return _begin_next_step(
         ChangeProgress(
-            change=change, steps_begun=max(0, first), stages=stages, released_members=before.released_members
+            change=change,
+            started_step_count=max(0, first),
+            stage_by_agent=stages,
+            early_stopped_members=before.early_stopped_members,
         )
     )
 
 
 def _begin_next_step(progress: ChangeProgress) -> ChangeProgress:
-    if progress.change.failure:
+    if progress.change.failure_reason:
         return progress
-    if progress.steps_begun == len(progress.change.steps):
+    if progress.started_step_count == len(progress.change.steps):
         return replace(progress, is_finished=True)
-    step = progress.change.steps[progress.steps_begun]
-    stages = MappingProxyType({**progress.stages, **dict.fromkeys(step.agents, _get_step_stage(step))})
+    step = progress.change.steps[progress.started_step_count]
+    stages = MappingProxyType({**progress.stage_by_agent, **dict.fromkeys(step.agents, _get_step_stage(step))})
     return replace(
         progress,
-        steps_begun=progress.steps_begun + 1,
-        stages=stages,
-        released_members=progress.released_members | {*step.released},
+        started_step_count=progress.started_step_count + 1,
+        stage_by_agent=stages,
+        early_stopped_members=progress.early_stopped_members | {*step.released},
     )
 
 
 def _get_step_stage(step: ChangeStep) -> TrialStage:
-    return TrialStage.REPLACE if step.kind is StepKind.REPLACE else TrialStage.PROVE
+    return TrialStage.REPLACE if step.kind is ChangeStepKind.REPLACE else TrialStage.PROVE
 
 
 def advance_progress(
@@ -115,37 +118,40 @@ def advance_progress(
         unplaced_agents: floating agents that are about to get members on this host.
     """
     change = progress.change
-    if progress.failure or progress.awaited_one_offs:
+    if progress.failure_reason or progress.awaited_one_off_steps:
         return progress
     max_members_by_agent = {
-        each.agent_type: None if change.canary is None else change.canary.count_for_agent(each) for each in agents
+        each.agent_type: None if change.canary is None else change.canary.count_canaries_for_agent(each)
+        for each in agents
     }
     reports = ((name, cluster.agents[name].report) for name in max_members_by_agent if name not in unplaced_agents)
     current = {
-        name: each for name, each in reports if (each.change, each.most) == (change.number, max_members_by_agent[name])
+        name: each
+        for name, each in reports
+        if (each.change, each.canary_count) == (change.number, max_members_by_agent[name])
     }
     failure = next((each.change_stopped for each in current.values() if each.change_stopped), "")
     while not failure and not progress.is_finished:
-        step = change.steps[progress.steps_begun - 1]
-        unfinished = [name for name in step.agents if not _has_finished(current.get(name), _get_step_stage(step))]
+        step = change.steps[progress.started_step_count - 1]
+        unfinished = [name for name in step.agents if not _has_finished_stage(current.get(name), _get_step_stage(step))]
         if unfinished:
-            failure = next(_find_obstacles(cluster, (name for name in unfinished if name in current)), "")
+            failure = next(_find_blocking_reasons(cluster, (name for name in unfinished if name in current)), "")
             break
         progress = _begin_next_step(progress)
     if failure:
         return replace(progress, verdict=ChangeVerdict(number=change.number, error=failure))
-    awaited = max_members_by_agent if change.previous_spec is None else progress.stages
-    if not progress.is_finished or not all(_has_finished(current.get(n), TrialStage.REPLACE) for n in awaited):
+    awaited = max_members_by_agent if change.previous_spec is None else progress.stage_by_agent
+    if not progress.is_finished or not all(_has_finished_stage(current.get(n), TrialStage.REPLACE) for n in awaited):
         return progress
     verdict = ChangeVerdict(number=change.number, is_canary=change.canary is not None)
     return progress if verdict == progress.verdict else replace(progress, verdict=verdict)
 
 
-def _has_finished(report: AgentReport | None, stage: TrialStage) -> bool:
+def _has_finished_stage(report: AgentReport | None, stage: TrialStage) -> bool:
     return report is not None and report.finished >= stage
 
 
-def _find_obstacles(cluster: ClusterAgents, names: Iterable[str]) -> Iterator[str]:
+def _find_blocking_reasons(cluster: ClusterAgents, names: Iterable[str]) -> Iterator[str]:
     """Yield the reasons why these agents cannot continue with a change until an operator acts."""
     seen: set[str] = set()
     for name in names:
@@ -158,7 +164,7 @@ def _find_obstacles(cluster: ClusterAgents, names: Iterable[str]) -> Iterator[st
                 found = cluster.agents.get(other)
                 if found is None or other in seen or condition in found.report.met_conditions:
                     continue
-                if obstacle := found.report.halted_member or found.report.missing_prerequisite:
+                if obstacle := found.report.halted_member_description or found.report.missing_prerequisite:
                     yield f"{name} waits for {other} ({condition.value}): {obstacle}"
                 seen.add(other)
                 waiting.append(other)

@@ -7,14 +7,17 @@ from typing import Final
 
 from quaestor_actors.core.configuration import LOAD_BALANCER_FILE, Configuration, matches_glob, normalize_file_name
 
-REMOVAL_WAIT_S: Final = 10.0
+FILE_REMOVAL_GRACE_S: Final = 10.0
 """The seconds for which a file must be missing before it counts as removed."""
 
 
 def find_emptied_file(before: Configuration, now: Configuration) -> str | None:
     """Return a file that had content and is empty now, or None if there is none."""
-    had = before.contents
-    return next((file for file, text in now.contents.items() if not text.strip() and had.get(file, b"").strip()), None)
+    had = before.contents_with_env_files
+    return next(
+        (file for file, text in now.contents_with_env_files.items() if not text.strip() and had.get(file, b"").strip()),
+        None,
+    )
 
 
 def find_removed_files(before: Configuration, now: Configuration, *, has_balancer: bool) -> tuple[str, ...]:
@@ -53,4 +56,4 @@ def describe_emptied_file(file: str) -> str:
 
 def describe_removed_file(file: str) -> str:
     """Return the message that the removal of a configuration file takes effect only after a delay."""
-    return f"{file}: was removed a moment ago; that counts after {REMOVAL_WAIT_S:g} s, or at `quaestor apply`"
+    return f"{file}: was removed a moment ago; that counts after {FILE_REMOVAL_GRACE_S:g} s, or at `quaestor apply`"

@@ -26,11 +26,11 @@ class Canary(WireMessage):
     count: int
     is_percent: bool = False
 
-    def count_for_agent(self, agent: AgentSpec) -> int:
+    def count_canaries_for_agent(self, agent: AgentSpec) -> int:
         """Return the number of an agent's members that are canaries, at least one."""
-        return self.count_among(agent.process_count)
+        return self.count_canaries_among(agent.process_count)
 
-    def count_among(self, members: int) -> int:
+    def count_canaries_among(self, members: int) -> int:
         """Return the number of canaries among a number of members, at least one."""
         return max(1, ceil(members * self.count / _HUNDRED_PERCENT)) if self.is_percent else self.count
 
@@ -59,7 +59,7 @@ def parse_canary(text: str) -> Canary:
     return canary
 
 
-class StepKind(StrEnum):
+class ChangeStepKind(StrEnum):
     """The kind of work that the agents do in one step of a configuration change."""
 
     RUN = "run"
@@ -76,7 +76,7 @@ class ChangeStep:
     The next step begins when all of them have finished.
     """
 
-    kind: StepKind
+    kind: ChangeStepKind
     agents: tuple[str, ...]
     released: tuple[str, ...] = ()
     """The members that stop first, because the step's agents need their ports or their data."""
@@ -106,7 +106,7 @@ class ConfigurationChange:
     canary: Canary | None = None
     """The number of each agent's members that get the change as canaries, or None if all get it."""
     steps: tuple[ChangeStep, ...] = ()
-    failure: str = ""
+    failure_reason: str = ""
     """The reason why the change has failed and is paused, or "" if it has not."""
 
 

@@ -10,8 +10,8 @@ from quaestor_actors.core.spec import ClusterSpec
 class CertificateFiles(NamedTuple):
     """The absolute paths of a certificate's files in PEM form."""
 
-    chain: str
-    key: str
+    chain_file: str
+    key_file: str
     """The path of the private key file, which is the certificate's own file if that contains the key."""
 
 

@@ -13,10 +13,10 @@ from collections.abc import Container, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import PurePath
 
-from quaestor_actors.core.member.limits import LAUNCHER_GROUP, CgroupController, CgroupLimits
+from quaestor_actors.core.member.limits import LAUNCHER_CGROUP_NAME, CgroupController, CgroupLimits
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 
-DELEGATE_SETTING = "Delegate=cpu memory"
+SYSTEMD_DELEGATE_SETTING = "Delegate=cpu memory"
 _MAX_NAMED_PROCESSES = 3
 _UNIFIED_HIERARCHY_REMEDY = "boot with the kernel options `systemd.unified_cgroup_hierarchy=1 cgroup_no_v1=all`"
 
@@ -55,7 +55,7 @@ class CgroupRights:
     missing_controllers: frozenset[str] = frozenset()
     available_controllers: frozenset[str] = frozenset()
     """The controllers that the launcher's base cgroup has received from its parent."""
-    is_root: bool = False
+    is_root_cgroup: bool = False
     """Whether the launcher's base cgroup is the machine's root cgroup.
 
     The root may have processes besides its child cgroups.
@@ -71,118 +71,121 @@ class CgroupRights:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LimitObstacle:
+class CgroupLimitProblem:
     """The reason why a CPU or memory limit cannot be enforced, with its remedy."""
 
     cause: str
     remedy: str
 
 
-def find_machine_obstacle(rights: CgroupRights, controller: CgroupController) -> LimitObstacle | None:
+def find_machine_cgroup_problem(rights: CgroupRights, controller: CgroupController) -> CgroupLimitProblem | None:
     """Return the problem that prevents a cgroup limit on this whole machine, or None if there is none."""
     if controller in rights.v1_controllers:
-        return LimitObstacle(
+        return CgroupLimitProblem(
             cause=f"the {controller} controller of this machine is bound to cgroup v1", remedy=_UNIFIED_HIERARCHY_REMEDY
         )
     if rights.home is None:
         mount = "mount it as root: `mount -t cgroup2 none /sys/fs/cgroup`"
-        return LimitObstacle(
+        return CgroupLimitProblem(
             cause="cgroup v2 is not mounted", remedy=_UNIFIED_HIERARCHY_REMEDY if rights.has_systemd else mount
         )
     if controller in rights.missing_controllers:
         option = "CONFIG_MEMCG" if controller is CgroupController.MEMORY else "CONFIG_CFS_BANDWIDTH"
-        return LimitObstacle(
+        return CgroupLimitProblem(
             cause=f"the kernel has no {controller} controller, or it is switched off",
             remedy=f"boot without the kernel option `cgroup_disable={controller}`, and with a kernel that has {option}",
         )
     return None
 
 
-def find_limit_obstacle(rights: CgroupRights, controller: CgroupController) -> LimitObstacle | None:
+def find_cgroup_limit_problem(rights: CgroupRights, controller: CgroupController) -> CgroupLimitProblem | None:
     """Return the problem that keeps this launcher from enforcing a cgroup limit, or None if there is none."""
-    found = find_machine_obstacle(rights, controller)
+    found = find_machine_cgroup_problem(rights, controller)
     if found is not None or rights.home is None:
         return found
-    judge = _find_obstacle_with_systemd if rights.has_systemd else _find_obstacle_without_systemd
+    judge = _find_problem_with_systemd if rights.has_systemd else _find_problem_without_systemd
     return judge(rights, rights.home, controller)
 
 
-def _find_obstacle_with_systemd(
+def _find_problem_with_systemd(
     rights: CgroupRights, home: PurePath, controller: CgroupController
-) -> LimitObstacle | None:
+) -> CgroupLimitProblem | None:
     unit = find_systemd_unit(home)
     if unit is not None and rights.is_main_process:
         systemctl = "systemctl --user" if unit.is_user_unit else "systemctl"
         remedy = (
-            f"its unit needs `{DELEGATE_SETTING}`, and no `ProtectControlGroups`: write it again with `quaestor "
+            f"its unit needs `{SYSTEMD_DELEGATE_SETTING}`, and no `ProtectControlGroups`: "
+            "write it again with `quaestor "
             f"install-service --force`, then run `{systemctl} daemon-reload` and `{systemctl} restart {unit.name}`"
         )
     else:
         scope = f"systemd-run{' --user' if rights.uid else ''} --scope -p Delegate=yes quaestor cluster ..."
         remedy = (
-            f"start the cluster with `{scope}`, or as a service of `quaestor install-service` (`{DELEGATE_SETTING}`)"
+            f"start the cluster with `{scope}`, or as a service of `quaestor install-service` "
+            f"(`{SYSTEMD_DELEGATE_SETTING}`)"
         )
     name = str(home) if unit is None else unit.name
     if not rights.is_delegated:
-        return LimitObstacle(cause=f"systemd has not delegated the control group {name}", remedy=remedy)
+        return CgroupLimitProblem(cause=f"systemd has not delegated the control group {name}", remedy=remedy)
     if rights.is_read_only or not rights.is_writable:
-        return LimitObstacle(cause=f"the cluster may not write to the control group {name}", remedy=remedy)
+        return CgroupLimitProblem(cause=f"the cluster may not write to the control group {name}", remedy=remedy)
     if rights.foreign_processes:
-        return LimitObstacle(cause=_describe_shared_group(rights, name), remedy=remedy)
+        return CgroupLimitProblem(cause=_describe_shared_cgroup(rights, name), remedy=remedy)
     if controller in rights.available_controllers:
         return None
     if unit is not None and unit.is_user_unit:
         remedy = (
-            f"as root, add `{DELEGATE_SETTING}` below `[Service]` with `systemctl edit "
+            f"as root, add `{SYSTEMD_DELEGATE_SETTING}` below `[Service]` with `systemctl edit "
             f"user@{rights.uid}.service`, and restart "
             f"that unit; then {remedy}"
         )
-    return LimitObstacle(cause=f"systemd has not delegated the {controller} controller to {name}", remedy=remedy)
+    return CgroupLimitProblem(cause=f"systemd has not delegated the {controller} controller to {name}", remedy=remedy)
 
 
-def _find_obstacle_without_systemd(
+def _find_problem_without_systemd(
     rights: CgroupRights, home: PurePath, controller: CgroupController
-) -> LimitObstacle | None:
+) -> CgroupLimitProblem | None:
     if rights.is_read_only:
         remedy = "mount it for writing; a container needs a writable cgroup mount in a cgroup namespace of its own"
-        return LimitObstacle(cause=f"{home} is mounted read-only", remedy=remedy)
+        return CgroupLimitProblem(cause=f"{home} is mounted read-only", remedy=remedy)
     if not rights.is_writable:
-        own = home / f"quaestor-{rights.uid}" if rights.is_root else home
+        own = home / f"quaestor-{rights.uid}" if rights.is_root_cgroup else home
         # Only these: the group's other files are its own limits, which belong to its parent.
         files = f"{_quote_path(own)} {_quote_path(own)}/cgroup.procs {_quote_path(own)}/cgroup.subtree_control"
         remedy = f"as root, run `chown {rights.uid} {files}`, and start the cluster again"
-        if rights.is_root:
-            leaf = _quote_path(own / LAUNCHER_GROUP)
+        if rights.is_root_cgroup:
+            leaf = _quote_path(own / LAUNCHER_CGROUP_NAME)
             remedy = (
-                f"as root, run `{_build_enable_command(home, *CgroupController)}; mkdir -p {leaf}; "
+                f"as root, run `{_build_enable_controllers_command(home, *CgroupController)}; mkdir -p {leaf}; "
                 f"chown {rights.uid} {files}; "
                 f"echo $$ > {leaf}/cgroup.procs`, and start the cluster from that shell, as its user"
             )
-        return LimitObstacle(cause=f"user {rights.uid} may not write to the control group {home}", remedy=remedy)
+        return CgroupLimitProblem(cause=f"user {rights.uid} may not write to the control group {home}", remedy=remedy)
     if controller not in rights.available_controllers:
-        return LimitObstacle(
+        return CgroupLimitProblem(
             cause=f"the control group {home} has not got the {controller} controller",
-            remedy=f"as root, run `{_build_enable_command(home.parent, controller)}` (for a container, on its host), "
+            remedy=f"as root, run `{_build_enable_controllers_command(home.parent, controller)}` (for a container, "
+            "on its host), "
             "and start the cluster again",
         )
     if rights.foreign_processes:
-        leaf = _quote_path(home / LAUNCHER_GROUP)
+        leaf = _quote_path(home / LAUNCHER_CGROUP_NAME)
         procs = f"{_quote_path(home)}/cgroup.procs"
         moving = f"mkdir -p {leaf}; while read p; do echo $p > {leaf}/cgroup.procs; done < {procs}"
-        return LimitObstacle(
-            cause=_describe_shared_group(rights, str(home)), remedy=f"move all of them before the start: `{moving}`"
+        return CgroupLimitProblem(
+            cause=_describe_shared_cgroup(rights, str(home)), remedy=f"move all of them before the start: `{moving}`"
         )
     return None
 
 
-def _describe_shared_group(rights: CgroupRights, name: str) -> str:
+def _describe_shared_cgroup(rights: CgroupRights, name: str) -> str:
     named = ", ".join(rights.foreign_processes[:_MAX_NAMED_PROCESSES]) + (
         ", ..." if len(rights.foreign_processes) > _MAX_NAMED_PROCESSES else ""
     )
     return f"the control group {name} also has processes that are not the cluster's ({named})"
 
 
-def _build_enable_command(group: PurePath, *controllers: CgroupController) -> str:
+def _build_enable_controllers_command(group: PurePath, *controllers: CgroupController) -> str:
     return f"echo {' '.join(f'+{each}' for each in controllers)} > {_quote_path(group)}/cgroup.subtree_control"
 
 
@@ -209,12 +212,12 @@ class UnenforcedLimit:
 
     where: str
     """Where the limit's key is in the configuration."""
-    what: str
+    problem: str
     remedy: str
 
     def __str__(self) -> str:
         """Return the warning as one line."""
-        return f"{self.where}: {self.what}; {self.remedy}"
+        return f"{self.where}: {self.problem}; {self.remedy}"
 
 
 def list_configured_limits(spec: ClusterSpec) -> Iterator[tuple[AgentSpec, CgroupController]]:
@@ -236,7 +239,7 @@ def locate_limit_key(agent: AgentSpec, controller: CgroupController) -> str:
 
 
 def build_limit_warning(
-    agent: AgentSpec, controller: CgroupController, found: LimitObstacle, *, if_started_here: bool
+    agent: AgentSpec, controller: CgroupController, found: CgroupLimitProblem, *, if_started_here: bool
 ) -> UnenforcedLimit:
     """Return the warning that an agent's CPU or memory limit cannot be enforced.
 
@@ -248,5 +251,5 @@ def build_limit_warning(
     """
     effect = "would run without this limit if started from this shell" if if_started_here else "run without this limit"
     return UnenforcedLimit(
-        where=locate_limit_key(agent, controller), what=f"members {effect}: {found.cause}", remedy=found.remedy
+        where=locate_limit_key(agent, controller), problem=f"members {effect}: {found.cause}", remedy=found.remedy
     )

@@ -9,7 +9,7 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 
 from quaestor_actors.core.etcd import known_bugs
-from quaestor_actors.core.etcd.advice import RELEASES
+from quaestor_actors.core.etcd.advice import ETCD_RELEASES_URL
 
 MAX_CLOCK_SKEW_S = 2.0
 """The largest tolerated clock skew; more makes times in logs and leases misleading. etcd has whole seconds."""
@@ -22,9 +22,9 @@ _ETCD_BUGS = (
     ("a single server that is killed may forget what it has just confirmed", known_bugs.EARLY_ACK_BUG),
     ("a server that is killed may forget a change, and then differs from the others", known_bugs.LOST_WRITE_BUG),
 )
-BASE_DESCRIPTORS = 256
+BASE_FILE_DESCRIPTORS = 256
 """How many descriptors an actor's process needs in addition to its connections."""
-DESCRIPTORS_PER_MEMBER = 4
+FILE_DESCRIPTORS_PER_MEMBER = 4
 CERTIFICATE_RENEWAL_PERIOD = timedelta(days=30)
 """The time before its expiry at which a certificate valid for a year or more should be renewed."""
 MAX_NAMED_PROCESSES = 20
@@ -102,7 +102,7 @@ def check_descriptor_limit(limit: int, *, members: int, where: str) -> Finding |
 
     Our processes raise their limit to the hard limit.
     """
-    needed = BASE_DESCRIPTORS + DESCRIPTORS_PER_MEMBER * members
+    needed = BASE_FILE_DESCRIPTORS + FILE_DESCRIPTORS_PER_MEMBER * members
     if limit >= needed:
         return None
     return Finding(
@@ -157,7 +157,7 @@ def check_etcd_version(version: str, *, where: str) -> Finding | None:
         severity=Severity.WARNING,
         what=f"etcd {version} has known bugs: {'; '.join(fixed_in)}",
         where=where,
-        remedy=f"run etcd {wanted} or later of the same minor version, from your distribution or {RELEASES}; "
+        remedy=f"run etcd {wanted} or later of the same minor version, from your distribution or {ETCD_RELEASES_URL}; "
         "a cluster takes its etcd from PATH, or from executablePath",
     )
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 
-DISK_REMEDY = "free some space, or mount the disk again; the cluster recovers by itself"
+DISK_ERROR_REMEDY = "free some space, or mount the disk again; the cluster recovers by itself"
 
 _HEALTH_CHECK_REMEDIES = (
     (
@@ -37,7 +37,7 @@ _HEALTH_CHECK_REMEDIES = (
 )
 """The remedies for a health check that could not connect to the member, each with a pattern of the reason."""
 
-_REMEDIES = (
+_GENERAL_REMEDIES = (
     (
         r"calls failed, and \d+ of \d+ on other members$",
         "other members of {agent} fail fewer calls: look for the errors in its output, and for what differs from them",
@@ -185,14 +185,14 @@ def suggest_remedy(reason: str, agent: str) -> str:
         reason: the reason of the failure.
         agent: the member's agent, for the names of its keys.
     """
-    known = (*_HEALTH_CHECK_REMEDIES, *_REMEDIES) if "(connection to " in reason else _REMEDIES
+    known = (*_HEALTH_CHECK_REMEDIES, *_GENERAL_REMEDIES) if "(connection to " in reason else _GENERAL_REMEDIES
     for pattern, text in known:
         if found := re.search(pattern, reason, re.IGNORECASE):
             return text.format(agent=agent, **found.groupdict())
     return f"correct the program or the settings of {agent}: its output has the whole error"
 
 
-def suggest_store_remedy(reason: str) -> str:
+def suggest_etcd_remedy(reason: str) -> str:
     """Return advice for a registry that cannot use its etcd, or "" if none is known.
 
     Args:

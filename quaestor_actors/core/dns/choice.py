@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Container
 from dataclasses import dataclass, replace
 
-from quaestor_actors.core.balancing.live_view import LiveEntry, LiveView, list_usable_entries
+from quaestor_actors.core.balancing.live_view import LiveLocation, LiveView, list_usable_entries
 from quaestor_actors.core.location import Location, Registration
 
-MAX_LOCATIONS = 100
+MAX_LOCATIONS_PER_ANSWER = 100
 """The maximum number of locations in an answer. No client tries more, and each may need a host name lookup."""
 
-_MAX_WEIGHT = 10_000
+_MAX_SRV_WEIGHT = 10_000
 """The weight of the location with the most free capacity. HAProxy divides weights by 256."""
 
 
@@ -29,7 +29,7 @@ def choose_locations(
     service: tuple[str, str],
     *,
     non_grpc_servers: Container[Registration],
-    shuffle: Callable[[list[LiveEntry]], None],
+    shuffle: Callable[[list[LiveLocation]], None],
 ) -> tuple[WeightedLocation, ...]:
     """Return the locations of a service for a DNS answer, those with the most free capacity first.
 
@@ -46,23 +46,23 @@ def choose_locations(
     usable += [each for each in view.services[service].iter_entries() if each.registration in non_grpc_servers]
     shuffle(usable)
     usable.sort(key=_compute_free_capacity, reverse=True)
-    del usable[MAX_LOCATIONS:]
+    del usable[MAX_LOCATIONS_PER_ANSWER:]
     most = max(map(_compute_free_capacity, usable), default=0.0)
     return tuple(
         WeightedLocation(
             location=each.registration.location,
-            weight=max(round(_MAX_WEIGHT * _compute_free_capacity(each) / most), 1) if most else 1,
+            weight=max(round(_MAX_SRV_WEIGHT * _compute_free_capacity(each) / most), 1) if most else 1,
         )
         for each in usable
     )
 
 
-def _compute_free_capacity(entry: LiveEntry) -> float:
+def _compute_free_capacity(entry: LiveLocation) -> float:
     """Return how many more requests a location can take at the same time; 1 if that is unknown."""
-    if entry.busy_candidate is not None:
+    if entry.busy_ranking_candidate is not None:
         return 0.0
-    if entry.candidate is None:
+    if entry.ranking_candidate is None:
         return 1.0
     # Each answer counts as a request to the best location, which would then have a lower weight than others.
-    load = replace(entry.candidate, handed_out=0).load
-    return max(entry.candidate.report.request_capacity * (1 - load), 0.0)
+    load = replace(entry.ranking_candidate, handed_out=0).load
+    return max(entry.ranking_candidate.report.request_capacity * (1 - load), 0.0)

@@ -19,7 +19,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 ServiceKey = tuple[str, str]
 """A scope and the name of a service in it."""
 
-_INVALID_CHARACTER = re.compile(r"[^a-z0-9._-]")
+_INVALID_CHARACTER_PATTERN = re.compile(r"[^a-z0-9._-]")
 
 _SRV_NAME_PATTERN = re.compile(r"_([^.]+)\._tcp\.(.+)", re.DOTALL)
 """The pattern of an SRV name such as `_http._tcp.Greeter` (RFC 2782).
@@ -51,15 +51,15 @@ class NoRecordsReason(Enum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ServiceName:
+class ResolvedServiceName:
     """The service to which a DNS name resolves."""
 
     service: ServiceKey
-    has_addresses: bool
+    has_address_records: bool
     """Whether the name has address records, and not only SRV records."""
 
 
-ResolvedName = ServiceName | IPv4Address | IPv6Address | NoRecordsReason
+ResolvedName = ResolvedServiceName | IPv4Address | IPv6Address | NoRecordsReason
 
 
 def resolve_name(name: str, services: Iterable[ServiceKey]) -> ResolvedName:
@@ -71,7 +71,7 @@ def resolve_name(name: str, services: Iterable[ServiceKey]) -> ResolvedName:
             gets it, those in the empty scope before others.
     """
     name = _normalize_name(name)
-    if (address := _parse_address_name(name)) is not None:
+    if (address := _parse_ip_from_dns_name(name)) is not None:
         return address
     of_srv = _SRV_NAME_PATTERN.fullmatch(name)
     if of_srv is not None and of_srv[1] == _GRPCLB_LABEL:
@@ -79,14 +79,14 @@ def resolve_name(name: str, services: Iterable[ServiceKey]) -> ResolvedName:
     wanted = name if of_srv is None else of_srv[2]
     names = {service: _format_service_name(service) for service in services}
     if found := [service for service, known in names.items() if known == wanted]:
-        return ServiceName(service=min(found), has_addresses=of_srv is None)
+        return ResolvedServiceName(service=min(found), has_address_records=of_srv is None)
     # Resolvers that ask label by label end their search at a name that does not exist: RFC 8020.
     wanted = name.removeprefix(_TCP_PREFIX)
     has_names_below = any(known == wanted or known.endswith(f".{name}") for known in names.values())
     return NoRecordsReason.DATA if has_names_below or name == _ADDRESS_LABEL else NoRecordsReason.NAME
 
 
-def format_address_name(address: IPv4Address | IPv6Address) -> str:
+def format_dns_name_for_ip(address: IPv4Address | IPv6Address) -> str:
     """Return the DNS name that encodes an IP address.
 
     The name resolves whatever is registered.
@@ -94,15 +94,15 @@ def format_address_name(address: IPv4Address | IPv6Address) -> str:
     return f"{re.sub('[.:]', '-', address.exploded)}.{_ADDRESS_LABEL}"
 
 
-def format_server_name(address: IPv4Address | IPv6Address, port: int) -> str:
+def format_srv_target(address: IPv4Address | IPv6Address, port: int) -> str:
     """Return the name by which SRV records refer to a server.
 
     HAProxy uses no more than two of the servers that share a name.
     """
-    return f"{port}.{format_address_name(address)}"
+    return f"{port}.{format_dns_name_for_ip(address)}"
 
 
-def _parse_address_name(name: str) -> IPv4Address | IPv6Address | None:
+def _parse_ip_from_dns_name(name: str) -> IPv4Address | IPv6Address | None:
     found = _ADDRESS_NAME_PATTERN.fullmatch(name)
     if found is None:
         return None
@@ -111,7 +111,7 @@ def _parse_address_name(name: str) -> IPv4Address | IPv6Address | None:
         address = ip_address(digits.replace("-", "." if digits.count("-") == 3 else ":"))  # noqa: PLR2004 - IPv4
     except ValueError:
         return None
-    return address if name.endswith(format_address_name(address)) else None
+    return address if name.endswith(format_dns_name_for_ip(address)) else None
 
 
 @lru_cache(maxsize=4096)
@@ -121,4 +121,4 @@ def _format_service_name(service: ServiceKey) -> str:
 
 
 def _normalize_name(name: str) -> str:
-    return _INVALID_CHARACTER.sub("-", name.lower())
+    return _INVALID_CHARACTER_PATTERN.sub("-", name.lower())

@@ -11,13 +11,13 @@ from typing import Final
 from quaestor_actors.core.etcd.flags import (
     HOST_CERTIFICATE_FILE,
     convert_variable_to_flag,
-    has_derived_arguments,
+    has_generated_arguments,
     parse_flags,
 )
 from quaestor_actors.core.placeholders import fill_address_placeholders
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec
 
-ETCD_MEMBER: Final = f"{KEY_VALUE_STORE}/1"
+ETCD_MEMBER_NAME: Final = f"{KEY_VALUE_STORE}/1"
 
 
 def find_etcd_agent(spec: ClusterSpec) -> AgentSpec | None:
@@ -32,7 +32,7 @@ def manages_etcd(spec: ClusterSpec) -> bool:
         return False
     # `process_count` is that of this host. An external etcd has no `hosts` in its specification.
     return bool(agent.hosts) or (
-        agent.process_count > 0 and (agent.executable is None or has_derived_arguments(_split_arguments(agent)))
+        agent.process_count > 0 and (agent.executable is None or has_generated_arguments(_split_arguments(agent)))
     )
 
 
@@ -42,29 +42,29 @@ def find_managed_etcd(spec: ClusterSpec) -> AgentSpec | None:
     return agent if agent is not None and spec.stores and _is_managed_here(agent) else None
 
 
-def has_other_members(agent: AgentSpec) -> bool:
+def is_multi_host_etcd(agent: AgentSpec) -> bool:
     """Return whether an agent runs this host's member of a managed etcd that has several members.
 
     Managed means that this host starts it with generated arguments.
     """
-    return _is_managed_here(agent) and "," in read_flags(agent)["initial-cluster"]
+    return _is_managed_here(agent) and "," in read_etcd_flags(agent)["initial-cluster"]
 
 
 def _is_managed_here(agent: AgentSpec) -> bool:
     return (
         agent.agent_type == KEY_VALUE_STORE
         and agent.process_count > 0
-        and has_derived_arguments(_split_arguments(agent))
+        and has_generated_arguments(_split_arguments(agent))
     )
 
 
-def find_cookie_directory(agent: AgentSpec) -> str | None:
+def find_certificate_directory(agent: AgentSpec) -> str | None:
     """Return the directory with the certificates of `clusterConfig.etcd`, or None for any other etcd."""
     directory, found, rest = (agent.tls.client_certificate or "").rpartition(f"/{HOST_CERTIFICATE_FILE}")
     return directory if found and not rest else None
 
 
-def read_flags(agent: AgentSpec) -> dict[str, str]:
+def read_etcd_flags(agent: AgentSpec) -> dict[str, str]:
     """Return the values of etcd's flags by name. As for etcd, arguments take precedence over the environment."""
     port = next(iter(agent.ports), None)
     variables = {

@@ -27,7 +27,7 @@ class DataVerdict(StrEnum):
     """The host waits, because the comparison of the etcd data is not conclusive yet."""
 
 
-def judge_data(own: DataDigest | None, others: Sequence[DataDigest | None]) -> DataVerdict:
+def check_data_consistency(own: DataDigest | None, others: Sequence[DataDigest | None]) -> DataVerdict:
     """Compare a host's etcd data with the other hosts', and return whether to keep, discard or wait.
 
     Args:

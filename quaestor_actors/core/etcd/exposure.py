@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
 from quaestor_actors.core.environment import STORE_USER_VARIABLE
-from quaestor_actors.core.etcd.agent import find_etcd_agent, read_flags
+from quaestor_actors.core.etcd.agent import find_etcd_agent, read_etcd_flags
 from quaestor_actors.core.location import is_loopback, join_address
 from quaestor_actors.core.spec import ClusterSpec
 
@@ -44,7 +44,7 @@ def parse_url(text: str) -> EtcdUrl | None:
     return EtcdUrl(parts.hostname or "0.0.0.0", port, use_tls=parts.scheme == "https")  # noqa: S104 - nothing listens here
 
 
-def find_open_addresses(spec: ClusterSpec, environ: Mapping[str, str]) -> tuple[str, ...]:
+def find_unprotected_addresses(spec: ClusterSpec, environ: Mapping[str, str]) -> tuple[str, ...]:
     """Return the non-loopback addresses at which a cluster's etcd accepts anyone, by its configuration.
 
     Args:
@@ -61,7 +61,7 @@ def find_open_addresses(spec: ClusterSpec, environ: Mapping[str, str]) -> tuple[
         has_credentials = has_login or (store.use_tls and store.tls.client_certificate)
         endpoints = store.endpoints if agent.hosts and not has_credentials else ()
         return tuple(join_address(host, port) for host, port in endpoints if not is_loopback(host))
-    flags = read_flags(agent)
+    flags = read_etcd_flags(agent)
     if "config-file" in flags:
         # Then etcd ignores all other flags.
         return ()

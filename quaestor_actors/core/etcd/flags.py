@@ -11,13 +11,13 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Final
 
-from quaestor_actors.core.etcd.known_bugs import UNATTENDED_ARGUMENTS
+from quaestor_actors.core.etcd.known_bugs import STANDALONE_WORKAROUND_ARGUMENTS
 from quaestor_actors.core.location import join_address
 
-VARIABLE_PREFIX: Final = "ETCD_"
+ETCD_VARIABLE_PREFIX: Final = "ETCD_"
 """The prefix of environment variables that set flags. etcd refuses a flag that an argument sets, too."""
 
-STARTED_FILE: Final = "started"
+START_RECORD_FILE: Final = "started"
 """The name of the file that the keeper writes at each start, next to etcd's data."""
 CA_CERTIFICATE_FILE: Final = "cookie-tls/authority.pem"
 HOST_CERTIFICATE_FILE: Final = "cookie-tls/host.pem"
@@ -26,7 +26,7 @@ HOST_CERTIFICATE_FILE: Final = "cookie-tls/host.pem"
 This file and the CA's are below the data directory if `clusterConfig.etcd` is set.
 """
 
-DERIVED_FLAGS: Final = (
+GENERATED_FLAGS: Final = (
     "name",
     "data-dir",
     "listen-client-urls",
@@ -44,9 +44,9 @@ DERIVED_FLAGS: Final = (
 class EtcdListener:
     """One of the two addresses on which an etcd listens: for clients, or for peers."""
 
-    host: str
+    advertised_host: str
     """The host name under which clients or peers reach this listener."""
-    address: str
+    listen_address: str
     """The IP address to listen on; etcd accepts no names here."""
     port: int
     use_tls: bool = False
@@ -54,12 +54,12 @@ class EtcdListener:
     @property
     def listen_url(self) -> str:
         """The URL on which etcd listens."""
-        return f"{self._scheme}://{join_address(self.address, self.port)}"
+        return f"{self._scheme}://{join_address(self.listen_address, self.port)}"
 
     @property
     def advertised_url(self) -> str:
         """The URL at which clients or peers reach this listener."""
-        return self.build_url_for_host(self.host)
+        return self.build_url_for_host(self.advertised_host)
 
     def build_url_for_host(self, host: str) -> str:
         """Return the URL of the same listener on another host."""
@@ -88,7 +88,7 @@ def build_etcd_arguments(member: EtcdMember) -> tuple[str, ...]:
     clients, peers = member.client_listener, member.peer_listener
     cluster = (f"{_format_member_name(host, clients.port)}={peers.build_url_for_host(host)}" for host in member.hosts)
     values = (
-        _format_member_name(peers.host, clients.port),
+        _format_member_name(peers.advertised_host, clients.port),
         member.data_directory,
         clients.listen_url,
         clients.advertised_url,
@@ -100,12 +100,15 @@ def build_etcd_arguments(member: EtcdMember) -> tuple[str, ...]:
         "new",
     )
     # Flag and value in one word, because a value may begin with a dash.
-    return tuple(f"--{flag}={value}" for flag, value in zip(DERIVED_FLAGS, values, strict=True))
+    return tuple(f"--{flag}={value}" for flag, value in zip(GENERATED_FLAGS, values, strict=True))
 
 
-def has_derived_arguments(arguments: Sequence[str]) -> bool:
+def has_generated_arguments(arguments: Sequence[str]) -> bool:
     """Return whether etcd's arguments begin with those that `build_etcd_arguments` generates."""
-    return tuple(word.partition("=")[0].removeprefix("--") for word in arguments[: len(DERIVED_FLAGS)]) == DERIVED_FLAGS
+    return (
+        tuple(word.partition("=")[0].removeprefix("--") for word in arguments[: len(GENERATED_FLAGS)])
+        == GENERATED_FLAGS
+    )
 
 
 def has_initial_state_override(arguments: Sequence[str]) -> bool:
@@ -113,7 +116,7 @@ def has_initial_state_override(arguments: Sequence[str]) -> bool:
 
     That flag says whether etcd founds a cluster or joins one.
     """
-    return "initial-cluster-state" in parse_flags(arguments[len(DERIVED_FLAGS) :])
+    return "initial-cluster-state" in parse_flags(arguments[len(GENERATED_FLAGS) :])
 
 
 def strip_workaround_arguments(arguments: Sequence[str]) -> tuple[str, ...]:
@@ -121,9 +124,11 @@ def strip_workaround_arguments(arguments: Sequence[str]) -> tuple[str, ...]:
 
     The configuration appends the arguments of `list_workaround_arguments`.
     """
-    derived, rest = tuple(arguments[: len(DERIVED_FLAGS)]), tuple(arguments[len(DERIVED_FLAGS) :])
+    derived, rest = tuple(arguments[: len(GENERATED_FLAGS)]), tuple(arguments[len(GENERATED_FLAGS) :])
     return derived + (
-        rest[len(UNATTENDED_ARGUMENTS) :] if rest[: len(UNATTENDED_ARGUMENTS)] == UNATTENDED_ARGUMENTS else rest
+        rest[len(STANDALONE_WORKAROUND_ARGUMENTS) :]
+        if rest[: len(STANDALONE_WORKAROUND_ARGUMENTS)] == STANDALONE_WORKAROUND_ARGUMENTS
+        else rest
     )
 
 
@@ -141,7 +146,7 @@ def build_tls_arguments(data_directory: str) -> tuple[str, ...]:
     return tuple(f"--{side}{word}" for side in ("", "peer-") for word in words)
 
 
-def has_cookie_tls(flags: Mapping[str, str]) -> bool:
+def uses_cookie_certificates(flags: Mapping[str, str]) -> bool:
     """Return whether etcd's flags use the certificates that are derived from the cluster's cookie.
 
     `build_tls_arguments` generates such flags.
@@ -162,8 +167,8 @@ def parse_flags(arguments: Iterable[str]) -> dict[str, str]:
 def convert_variable_to_flag(variable: str) -> str | None:
     """Return the flag that an environment variable sets, or None."""
     return (
-        variable.removeprefix(VARIABLE_PREFIX).lower().replace("_", "-")
-        if variable.startswith(VARIABLE_PREFIX)
+        variable.removeprefix(ETCD_VARIABLE_PREFIX).lower().replace("_", "-")
+        if variable.startswith(ETCD_VARIABLE_PREFIX)
         else None
     )
 
@@ -174,7 +179,7 @@ def drop_foreign_etcd_variables(arguments: Sequence[str], environment: Mapping[s
     An etcd with the arguments of `build_etcd_arguments` gets none of them: a single one, such as ETCD_WAL_DIR, may lead
     it to the data of another etcd. Any other etcd gets the variables whose flags are not among its arguments.
     """
-    flags, is_ours = parse_flags(arguments), has_derived_arguments(arguments)
+    flags, is_ours = parse_flags(arguments), has_generated_arguments(arguments)
     return {
         name: value
         for name, value in environment.items()

@@ -39,13 +39,13 @@ class DataStatus(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class DiskState:
+class EtcdDiskState:
     """The state of the etcd data on a host's disk."""
 
     status: DataStatus
-    ticket: str = ""
+    bootstrap_ticket: str = ""
     """The random id of a host that has no etcd data yet, or "" if the host has data."""
-    founders: Mapping[str, str] = field(default_factory=dict)
+    founder_tickets: Mapping[str, str] = field(default_factory=dict)
     """The random id (ticket) of each host with which this one founds or has founded its etcd cluster.
 
     It is empty if this host has joined an existing cluster.
@@ -63,14 +63,14 @@ class DiskState:
     @property
     def has_data_or_ticket(self) -> bool:
         """Whether the host has etcd data, or the random id (ticket) of a host that waits for data."""
-        return self.status is not DataStatus.EMPTY or bool(self.ticket)
+        return self.status is not DataStatus.EMPTY or bool(self.bootstrap_ticket)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostReport:
     """What a host reports to the others about its etcd."""
 
-    disk: DiskState
+    disk: EtcdDiskState
     hosts: frozenset[str]
     """The addresses of all etcd hosts, according to the reporting host's configuration."""
     members: frozenset[str] | None = None
@@ -78,19 +78,19 @@ class HostReport:
 
     They are the members that a majority knows.
     """
-    invited_tickets: frozenset[str] = frozenset()
+    admitted_tickets: frozenset[str] = frozenset()
     """The random ids (tickets) of the hosts that the reporting host has added to its etcd cluster.
 
     Its etcd may have no majority before they start.
     """
-    lists_requester: bool = False
+    is_requester_a_member: bool = False
     """Whether the host that asked for this report is a member of the reporting host's etcd cluster.
 
     That does not depend on which hosts the configuration names.
     """
 
 
-class NoReport(StrEnum):
+class MissingReportReason(StrEnum):
     """Why there is no report from a host."""
 
     LOST = "lost"
@@ -114,37 +114,37 @@ if TYPE_CHECKING:
         invited: list[str]
 
 
-def to_document(report: HostReport) -> dict[str, object]:
+def serialize_host_report(report: HostReport) -> dict[str, object]:
     """Return a report as a JSON object."""
     disk = report.disk
     document: HostReportJson = {
         "standing": disk.status,
-        "ticket": disk.ticket,
-        "founders": dict(disk.founders),
+        "ticket": disk.bootstrap_ticket,
+        "founders": dict(disk.founder_tickets),
         "member": disk.member_id,
         "cluster": disk.cluster_id,
         "hosts": sorted(report.hosts),
         "members": None if report.members is None else sorted(report.members),
-        "invited": sorted(report.invited_tickets),
+        "invited": sorted(report.admitted_tickets),
     }
     return dict(document)
 
 
-def from_document(received: Mapping[str, object]) -> HostReport:
+def parse_host_report(received: Mapping[str, object]) -> HostReport:
     """Return the report that a JSON object describes."""
     document = cast("HostReportJson", received)
     members = document["members"]
     return HostReport(
-        disk=DiskState(
+        disk=EtcdDiskState(
             status=DataStatus(document["standing"]),
-            ticket=document["ticket"],
-            founders=document["founders"],
+            bootstrap_ticket=document["ticket"],
+            founder_tickets=document["founders"],
             member_id=document["member"],
             cluster_id=document["cluster"],
         ),
         hosts=frozenset(document["hosts"]),
         members=None if members is None else frozenset(members),
-        invited_tickets=frozenset(document["invited"]),
+        admitted_tickets=frozenset(document["invited"]),
     )
 
 
@@ -176,7 +176,7 @@ class StartupDecision:
     action: StartupAction
     wait_reason: str = ""
     """Why the host waits, if it does."""
-    founders: Mapping[str, str] = field(default_factory=dict)
+    founder_tickets: Mapping[str, str] = field(default_factory=dict)
     """The random id (ticket) of each host that founds the etcd cluster, if this host is one of them."""
     hosts_to_ask: tuple[str, ...] = ()
     """The hosts to ask for admission to the etcd cluster, in order until one answers."""
@@ -193,7 +193,7 @@ def compute_member_id(url: str, token: str) -> str:
 
 
 def decide_startup(
-    address: str, own: DiskState, hosts: frozenset[str], reports: Mapping[str, HostReport | NoReport]
+    address: str, own: EtcdDiskState, hosts: frozenset[str], reports: Mapping[str, HostReport | MissingReportReason]
 ) -> StartupDecision:
     """Decide how this host starts its etcd, from its own disk and the reports of the other hosts.
 
@@ -211,13 +211,15 @@ def decide_startup(
     }
     silent = {each: report for each, report in reports.items() if each not in answers}
     if own.status is DataStatus.EMPTY:
-        return _decide_without_data(address, own.ticket, hosts, answers, silent)
+        return _decide_without_data(address, own.bootstrap_ticket, hosts, answers, silent)
     serving = {each: report for each, report in answers.items() if report.members is not None}
     if not serving:
         if own.is_sole_survivor and own.status is DataStatus.MEMBER:
             return StartupDecision(action=StartupAction.CONTINUE_ALONE)
         is_over = (
-            own.status is DataStatus.FOUNDING and not silent and not _may_founding_succeed(own.founders, hosts, answers)
+            own.status is DataStatus.FOUNDING
+            and not silent
+            and not _may_founding_succeed(own.founder_tickets, hosts, answers)
         )
         return StartupDecision(action=StartupAction.MOVE_ASIDE if is_over else StartupAction.CONTINUE)
     same = [report.members for report in serving.values() if report.disk.cluster_id == own.cluster_id]
@@ -237,26 +239,26 @@ def _decide_without_data(
     ticket: str,
     hosts: frozenset[str],
     answers: Mapping[str, HostReport],
-    silent: Mapping[str, HostReport | NoReport],
+    silent: Mapping[str, HostReport | MissingReportReason],
 ) -> StartupDecision:
     for report in answers.values():
-        founders = report.disk.founders
-        if has_data(report) and founders.get(address) == ticket and founders.keys() == hosts:
+        founders = report.disk.founder_tickets
+        if has_etcd_data(report) and founders.get(address) == ticket and founders.keys() == hosts:
             # The others have begun without this host, which is the last one to start.
-            return StartupDecision(action=StartupAction.FOUND, founders=founders)
-    if invites := tuple(each for each, report in answers.items() if ticket in report.invited_tickets):
+            return StartupDecision(action=StartupAction.FOUND, founder_tickets=founders)
+    if invites := tuple(each for each, report in answers.items() if ticket in report.admitted_tickets):
         return StartupDecision(action=StartupAction.ASK_TO_JOIN, hosts_to_ask=invites)
     serving = {each: report for each, report in answers.items() if report.members is not None}
     with_others = {
         each: report.hosts
         for each, report in (serving or answers).items()
-        if report.hosts != hosts and not (serving and report.lists_requester)
+        if report.hosts != hosts and not (serving and report.is_requester_a_member)
     }
     with_data = [each for each, report in answers.items() if report.disk.status is DataStatus.MEMBER]
     founding = [each for each, report in answers.items() if report.disk.status is DataStatus.FOUNDING]
     if with_data and not serving:
         return _build_wait_decision(
-            f"{format_address_list(with_data)} {_conjugate_have(with_data)} the data, "
+            f"{format_address_list(with_data)} {_choose_has_or_have(with_data)} the data, "
             "but no majority of the hosts that keep it"
         )
     if with_others:
@@ -265,8 +267,8 @@ def _decide_without_data(
         return _build_wait_decision(f"{first} names other hosts ({host_list}): name the same ones everywhere")
     if serving:
         return StartupDecision(action=StartupAction.ASK_TO_JOIN, hosts_to_ask=tuple(serving))
-    if foreign := [each for each, why in silent.items() if why is NoReport.FOREIGN]:
-        return _build_wait_decision(_explain_foreign(foreign))
+    if foreign := [each for each, why in silent.items() if why is MissingReportReason.FOREIGN]:
+        return _build_wait_decision(_explain_cookie_mismatch(foreign))
     if silent:
         do = "does" if len(silent) == 1 else "do"
         return _build_wait_decision(
@@ -274,22 +276,23 @@ def _decide_without_data(
         )
     if founding:
         return _build_wait_decision(
-            f"{format_address_list(founding)} {_conjugate_have(founding)} begun without this host, and will begin anew"
+            f"{format_address_list(founding)} {_choose_has_or_have(founding)} begun without this host, "
+            "and will begin anew"
         )
-    tickets = {address: ticket} | {each: report.disk.ticket for each, report in answers.items()}
-    have_agreed = all(report.disk.founders == tickets for report in answers.values())
+    tickets = {address: ticket} | {each: report.disk.bootstrap_ticket for each, report in answers.items()}
+    have_agreed = all(report.disk.founder_tickets == tickets for report in answers.values())
     return StartupDecision(
-        action=StartupAction.FOUND if have_agreed else StartupAction.RECORD_FOUNDERS, founders=tickets
+        action=StartupAction.FOUND if have_agreed else StartupAction.RECORD_FOUNDERS, founder_tickets=tickets
     )
 
 
-def has_data(report: HostReport | NoReport) -> bool:
+def has_etcd_data(report: HostReport | MissingReportReason) -> bool:
     """Return whether a host has answered, and has etcd data with which it is about to serve."""
     return isinstance(report, HostReport) and report.disk.status is not DataStatus.EMPTY
 
 
 def explain_no_majority(
-    reports: Mapping[str, HostReport | NoReport], *, configured_hosts: Collection[str], alone_file: str
+    reports: Mapping[str, HostReport | MissingReportReason], *, configured_hosts: Collection[str], alone_file: str
 ) -> str:
     """Return why this host's etcd has no majority, or "" if the other hosts' reports show no reason.
 
@@ -299,22 +302,24 @@ def explain_no_majority(
         alone_file: the file with which an operator has this host continue alone.
     """
     hosts = 1 + len(reports)
-    empty = [each for each, report in reports.items() if isinstance(report, HostReport) and not has_data(report)]
-    foreign = [each for each, report in reports.items() if report is NoReport.FOREIGN]
-    lost = [each for each, report in reports.items() if report is NoReport.LOST]
+    empty = [each for each, report in reports.items() if isinstance(report, HostReport) and not has_etcd_data(report)]
+    foreign = [each for each, report in reports.items() if report is MissingReportReason.FOREIGN]
+    lost = [each for each, report in reports.items() if report is MissingReportReason.LOST]
     if hosts - len(empty) - len(foreign) - len(lost) >= compute_majority(hosts):
         return ""
     if foreign:
-        return _explain_foreign(foreign)
+        return _explain_cookie_mismatch(foreign)
     facts = [describe_missing_majority(hosts, lost, unusable=len(empty))] if lost else []
-    facts += [f"{format_address_list(empty)} {_conjugate_have(empty)} no data"] if empty else []
+    facts += [f"{format_address_list(empty)} {_choose_has_or_have(empty)} no data"] if empty else []
     if hosts - len(empty) - sum(each not in configured_hosts for each in lost) < compute_majority(hosts):
         facts.append(f"if that is for good, continue on one host only, with its data: touch {alone_file}")
     return ("" if lost else "no majority: ") + "; ".join(facts)
 
 
-def _explain_foreign(addresses: Sequence[str]) -> str:
-    return f"{format_address_list(addresses)} {_conjugate_have(addresses)} another cookie: all hosts need the same one"
+def _explain_cookie_mismatch(addresses: Sequence[str]) -> str:
+    return (
+        f"{format_address_list(addresses)} {_choose_has_or_have(addresses)} another cookie: all hosts need the same one"
+    )
 
 
 def _may_founding_succeed(
@@ -329,7 +334,8 @@ def _may_founding_succeed(
     supporters = [
         each
         for each, report in answers.items()
-        if report.hosts == hosts and (report.disk.founders == founders or report.disk.ticket == founders.get(each))
+        if report.hosts == hosts
+        and (report.disk.founder_tickets == founders or report.disk.bootstrap_ticket == founders.get(each))
     ]
     return founders.keys() == hosts and 2 * (1 + len(supporters)) > len(founders)
 
@@ -338,5 +344,5 @@ def _build_wait_decision(why: str) -> StartupDecision:
     return StartupDecision(action=StartupAction.WAIT, wait_reason=why)
 
 
-def _conjugate_have(addresses: Sequence[str]) -> str:
+def _choose_has_or_have(addresses: Sequence[str]) -> str:
     return "has" if len(addresses) == 1 else "have"

@@ -21,8 +21,11 @@ See https://github.com/etcd-io/etcd/issues/14370.
 LOST_WRITE_BUG: Final[VersionRanges] = (((3, 5), (3, 5, 3)),)
 """The versions in which a killed server may lose a change (https://github.com/etcd-io/etcd/issues/13766)."""
 
-_ATTENDED_ARGUMENTS: Final = ("--backend-batch-interval=1000h", "--experimental-compaction-batch-limit=1000000000")
-UNATTENDED_ARGUMENTS: Final = ("--backend-batch-interval=1000h", "--backend-batch-limit=1")
+_DAEMON_WORKAROUND_ARGUMENTS: Final = (
+    "--backend-batch-interval=1000h",
+    "--experimental-compaction-batch-limit=1000000000",
+)
+STANDALONE_WORKAROUND_ARGUMENTS: Final = ("--backend-batch-interval=1000h", "--backend-batch-limit=1")
 
 
 def has_bug(bug: VersionRanges, version: Version) -> bool:
@@ -47,7 +50,7 @@ def list_workaround_arguments(version: Version, *, is_attended: bool) -> tuple[s
     """
     if not has_bug(LOST_WRITE_BUG, version):
         return ()
-    return _ATTENDED_ARGUMENTS if is_attended else UNATTENDED_ARGUMENTS
+    return _DAEMON_WORKAROUND_ARGUMENTS if is_attended else STANDALONE_WORKAROUND_ARGUMENTS
 
 
 def parse_version(version: str) -> Version:

@@ -43,11 +43,11 @@ class LastEtcdRun(NamedTuple):
     differing_members: frozenset[str]
     """The ids of the etcd members whose data differ from this member's."""
 
-    def is_damaged(self, crashes: int) -> bool:
+    def has_damaged_data(self, crashes: int) -> bool:
         """Return whether etcd cannot open its files, given the number of runs in a row that have crashed."""
         return self.reports_damage or crashes >= CRASHES_MEANING_DAMAGE
 
-    def is_outvoted(self, members: int) -> bool:
+    def differs_from_majority(self, members: int) -> bool:
         """Return whether this etcd member's data are wrong, because they differ from most members' data."""
         return 2 * len(self.differing_members) > members
 

@@ -6,11 +6,11 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from quaestor_actors.core.etcd.founding import EtcdHost, HostReport, NoReport
+from quaestor_actors.core.etcd.founding import EtcdHost, HostReport, MissingReportReason
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ListedMember:
+class ListedEtcdMember:
     """A member in etcd's own list."""
 
     member_id: str
@@ -26,7 +26,7 @@ class ListedMember:
         """The host on which the member runs."""
         return EtcdHost(self.name, self.peer_urls[0])
 
-    def is_at(self, *urls: str) -> bool:
+    def has_peer_url(self, *urls: str) -> bool:
         """Return whether the member has one of these peer URLs, with TLS or without."""
         return not {_strip_scheme(url) for url in urls}.isdisjoint(map(_strip_scheme, self.peer_urls))
 
@@ -51,12 +51,12 @@ class AdmissionStep:
 
     member_to_remove: str = ""
     """The id of the etcd member to remove first, or "" if there is none."""
-    should_add: bool = False
+    should_add_member: bool = False
     """Whether to add the host as a new member."""
 
 
 def plan_admission(
-    members: Sequence[ListedMember],
+    members: Sequence[ListedEtcdMember],
     newcomer: str,
     hosts: Collection[str],
     *,
@@ -77,25 +77,29 @@ def plan_admission(
     """
     if newcomer not in hosts:
         raise CannotJoinError("it does not name this host: name the same hosts everywhere")
-    own = next((member for member in members if member.is_at(newcomer)), None)
+    own = next((member for member in members if member.has_peer_url(newcomer)), None)
     if own is not None:
         # A member that was added for another ticket may have confirmed writes before its host lost them.
         return AdmissionStep() if is_expected and not own.client_urls else AdmissionStep(member_to_remove=own.member_id)
-    replaced = [each.member_id for each in members if not each.is_at(*hosts) and each.member_id not in serving_ids]
+    replaced = [
+        each.member_id for each in members if not each.has_peer_url(*hosts) and each.member_id not in serving_ids
+    ]
     if replaced and len(members) >= len(hosts):
         return AdmissionStep(member_to_remove=replaced[0])
-    return AdmissionStep(should_add=True)
+    return AdmissionStep(should_add_member=True)
 
 
 def find_unconfigured_member(
-    members: Iterable[ListedMember], urls: Collection[str], kept_member_ids: Collection[str]
-) -> ListedMember | None:
+    members: Iterable[ListedEtcdMember], urls: Collection[str], kept_member_ids: Collection[str]
+) -> ListedEtcdMember | None:
     """Return an etcd member that belongs to no configured host and need not be kept, or None."""
-    return next((each for each in members if each.member_id not in kept_member_ids and not each.is_at(*urls)), None)
+    return next(
+        (each for each in members if each.member_id not in kept_member_ids and not each.has_peer_url(*urls)), None
+    )
 
 
 def should_remove_member(
-    member: ListedMember, hosts: frozenset[str], reports: Mapping[str, HostReport | NoReport]
+    member: ListedEtcdMember, hosts: frozenset[str], reports: Mapping[str, HostReport | MissingReportReason]
 ) -> bool:
     """Return whether to remove an etcd member whose host is no longer in the configuration.
 
@@ -112,12 +116,16 @@ def should_remove_member(
     )
 
 
-def needs_plain_port(own: ListedMember, members: Collection[ListedMember], url: str) -> bool:
+def needs_plaintext_peer_port(own: ListedEtcdMember, members: Collection[ListedEtcdMember], url: str) -> bool:
     """Return whether an etcd member must listen without TLS, because its peers still have its `http:` URL."""
-    return len(members) > 1 and own.is_at(url) and url.startswith("https:") and own.peer_urls[0].startswith("http:")
+    return (
+        len(members) > 1 and own.has_peer_url(url) and url.startswith("https:") and own.peer_urls[0].startswith("http:")
+    )
 
 
-def is_next_to_enable_tls(own: ListedMember, members: Iterable[ListedMember], serving_ids: Collection[str]) -> bool:
+def is_next_to_enable_tls(
+    own: ListedEtcdMember, members: Iterable[ListedEtcdMember], serving_ids: Collection[str]
+) -> bool:
     """Return whether it is this etcd member's turn to switch its peer port to TLS.
 
     The switch restarts the member, so only one switches at a time.
@@ -135,7 +143,7 @@ def is_next_to_enable_tls(own: ListedMember, members: Iterable[ListedMember], se
     )
 
 
-def format_initial_cluster(members: Iterable[ListedMember], newcomer: str, name: str) -> str:
+def format_initial_cluster(members: Iterable[ListedEtcdMember], newcomer: str, name: str) -> str:
     """Return the value of `--initial-cluster` for a new etcd member.
 
     The names of the other members do not matter, but must be unique.
@@ -145,7 +153,9 @@ def format_initial_cluster(members: Iterable[ListedMember], newcomer: str, name:
     )
 
 
-def find_better_leader(members: Iterable[ListedMember], own_url: str, leaders: Iterable[tuple[str, bool]]) -> str:
+def find_better_etcd_leader(
+    members: Iterable[ListedEtcdMember], own_url: str, leaders: Iterable[tuple[str, bool]]
+) -> str:
     """Return the id of an etcd member whose host has fewer group leaders than this one, or "" if none has.
 
     That member is to lead etcd instead of this host's.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import codecs
 from typing import Final
 
-MAX_BYTES: Final = 4096
+MAX_PASSWORD_FILE_BYTES: Final = 4096
 """The maximum number of bytes that are read from a password file.
 
 The configuration may name a wrong file, of any size.

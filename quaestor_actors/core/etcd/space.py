@@ -9,11 +9,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypedDict, cast
 
-from quaestor_actors.core.etcd.agent import find_etcd_agent, manages_etcd, read_flags
+from quaestor_actors.core.etcd.agent import find_etcd_agent, manages_etcd, read_etcd_flags
 from quaestor_actors.core.spec import ClusterSpec
 
 DEFAULT_QUOTA_BYTES: Final = 2 << 30
-WARNING_SHARE: Final = 0.8
+QUOTA_WARNING_FRACTION: Final = 0.8
 """The fraction of the quota from which a warning is given."""
 
 DATABASE_FULL_MESSAGE: Final = "refuses all changes, because its database is full"
@@ -22,13 +22,13 @@ MANAGED_ETCD_REMEDY: Final = "delete data, or raise its --quota-backend-bytes"
 
 quaestor compacts and defragments such an etcd, and clears its alarm.
 """
-BUILT_IN_REMEDY: Final = "delete data of its shared states"
+BUILT_IN_ETCD_REMEDY: Final = "delete data of its shared states"
 """The advice for a nearly full etcd of the peers daemon, whose quota cannot be raised.
 
 That etcd takes no arguments.
 """
 EXTERNAL_ETCD_REMEDY: Final = "compact and defragment it, or raise its --quota-backend-bytes"
-DELETE_REMEDY: Final = "if it refuses to delete, use `etcdctl del` (docs/etcd.md#a-full-etcd)"
+REFUSED_DELETE_REMEDY: Final = "if it refuses to delete, use `etcdctl del` (docs/etcd.md#a-full-etcd)"
 """The remedy for an etcd that refuses deletions.
 
 While the file is above the quota, etcd 3.5.1 refuses even transactions without puts. A plain deletion has no
@@ -36,7 +36,7 @@ conditions, so quaestor sends none: a late one would delete a newer value.
 """
 ALARM_REMEDY: Final = "run `etcdctl alarm disarm`"
 
-SPACE_METRICS: Final = {
+SPACE_METRIC_DESCRIPTIONS: Final = {
     "size_bytes": "Size of the file of etcd's database.",
     "used_bytes": "The part of that file that has data or their history.",
     "quota_bytes": "The size of that file at which etcd refuses all changes; 0: there is none.",
@@ -45,7 +45,7 @@ SPACE_METRICS: Final = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SpaceRules:
+class EtcdQuotaSettings:
     """The configured facts about an etcd that decide when its database counts as nearly full."""
 
     is_managed: bool = False
@@ -79,10 +79,12 @@ if TYPE_CHECKING:
         has_alarm: bool
 
 
-def derive_space_rules(spec: ClusterSpec) -> SpaceRules:
+def derive_quota_settings(spec: ClusterSpec) -> EtcdQuotaSettings:
     """Return the quota of a cluster's etcd and whether it is managed, according to the configuration."""
     agent = find_etcd_agent(spec)
-    return SpaceRules(is_managed=manages_etcd(spec), quota_bytes=read_quota({} if agent is None else read_flags(agent)))
+    return EtcdQuotaSettings(
+        is_managed=manages_etcd(spec), quota_bytes=read_quota({} if agent is None else read_etcd_flags(agent))
+    )
 
 
 def read_quota(flags: Mapping[str, str]) -> int:
@@ -104,7 +106,7 @@ def is_database_full_error(error: str) -> bool:
     return DATABASE_FULL_MESSAGE in error
 
 
-def parse_space(received: Mapping[str, object] | None) -> DatabaseSpace | None:
+def parse_database_space(received: Mapping[str, object] | None) -> DatabaseSpace | None:
     """Parse the size and quota of etcd's database from an answer of the peers daemon.
 
     The answer of a later version may have more fields.
@@ -129,9 +131,9 @@ def compute_quota_usage(space: DatabaseSpace, *, is_managed: bool) -> float:
     return (space.size_bytes if is_file_growing else space.used_bytes) / space.quota_bytes if space.quota_bytes else 0.0
 
 
-def describe_shortage(space: DatabaseSpace, *, is_managed: bool) -> tuple[str, str] | None:
+def describe_space_warning(space: DatabaseSpace, *, is_managed: bool) -> tuple[str, str] | None:
     """Return a warning and its remedy if etcd's database is nearly full, else None."""
-    if not space.has_alarm and compute_quota_usage(space, is_managed=is_managed) < WARNING_SHARE:
+    if not space.has_alarm and compute_quota_usage(space, is_managed=is_managed) < QUOTA_WARNING_FRACTION:
         return None
     state = "is full, and it refuses all changes" if space.has_alarm else "is nearly full"
     sizes = f"{_format_size(space.used_bytes)} in use, in a file of {_format_size(space.size_bytes)}"
@@ -144,10 +146,10 @@ def describe_shortage(space: DatabaseSpace, *, is_managed: bool) -> tuple[str, s
     return f"etcd's database {state}: {sizes}{quota}", remedy
 
 
-def describe_built_in_shortage(space: DatabaseSpace | None) -> tuple[str, str] | None:
+def describe_built_in_space_warning(space: DatabaseSpace | None) -> tuple[str, str] | None:
     """Return a warning and its remedy if the peers daemon's etcd is nearly full, else None."""
-    shortage = None if space is None else describe_shortage(space, is_managed=True)
-    return None if shortage is None else (shortage[0], BUILT_IN_REMEDY)
+    shortage = None if space is None else describe_space_warning(space, is_managed=True)
+    return None if shortage is None else (shortage[0], BUILT_IN_ETCD_REMEDY)
 
 
 def _format_size(count: int) -> str:

@@ -19,19 +19,19 @@ MAX_HISTORY_BYTES: Final = 32_000_000
 
 etcd reports only the total size, not that of each change.
 """
-COMPACTION_BATCH: Final = 50
+COMPACTION_BATCH_REVISIONS: Final = 50
 """The number of changes that are compacted at once.
 
 Each may have 128 keys, and an etcd that deletes 10,000 of them saves its database, perhaps at a bad moment: see
 `list_workaround_arguments`.
 """
 
-SNAPSHOT_ENTRIES: Final = 500
+LOG_ENTRIES_PER_SNAPSHOT: Final = 500
 """The number of entries after which etcd trims its log.
 
 With its own default of 100,000, large values fill memory and disk.
 """
-IN_MEMORY_LOG_ENTRIES: Final = 5_000 + SNAPSHOT_ENTRIES
+IN_MEMORY_LOG_ENTRIES: Final = 5_000 + LOG_ENTRIES_PER_SNAPSHOT
 """The number of log entries that etcd holds in memory, whatever their size.
 
 Before 3.6 no flag changes the 5,000.
@@ -42,7 +42,7 @@ LOG_FLUSH_THRESHOLD_BYTES: Final = 64_000_000
 If the bytes are in few entries, empty entries are written to push those out.
 """
 
-CHECK_INTERVAL_S: Final = 2.0
+UPKEEP_CHECK_INTERVAL_S: Final = 2.0
 BUSY_CHECK_INTERVAL_S: Final = 0.2
 """The seconds between two checks of etcd's database while it grows fast."""
 DEFRAGMENT_INTERVAL_S: Final = 600.0
@@ -56,7 +56,7 @@ DEFRAGMENT_ATTEMPTS_IF_FULL: Final = 2
 The first time, the compaction may still be running.
 """
 _USABLE_QUOTA_FRACTION: Final = 0.95
-_CROWDED_QUOTA_FRACTION: Final = 0.6
+_URGENT_DEFRAGMENT_FRACTION: Final = 0.6
 """The fraction of the quota above which etcd's file may be defragmented even during writes."""
 
 
@@ -85,21 +85,21 @@ class UpkeepRules:
     """The settings that control when an etcd is compacted and defragmented."""
 
     quota_bytes: int = DEFAULT_QUOTA_BYTES
-    has_own_retention: bool = False
+    has_user_retention: bool = False
     """Whether the user has configured how much history etcd keeps.
 
     The history is then compacted only to keep etcd from filling up.
     """
-    is_attended: bool = False
+    is_saved_by_daemon: bool = False
     """Whether the peers daemon, and not etcd itself, triggers database saves and compactions.
 
     See `list_workaround_arguments`.
     """
 
     @property
-    def history_bytes(self) -> int:
+    def max_history_bytes(self) -> int:
         """The maximum size of etcd's history in bytes before it is compacted."""
-        return self.quota_bytes // 2 if self.has_own_retention else min(MAX_HISTORY_BYTES, self.quota_bytes // 8)
+        return self.quota_bytes // 2 if self.has_user_retention else min(MAX_HISTORY_BYTES, self.quota_bytes // 8)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -119,14 +119,14 @@ class UpkeepState:
     """The index of etcd's log at which the counting of `written_bytes` began."""
     next_defragment_at: float = 0.0
     """The time at which all etcd members next check whether to defragment their files."""
-    attempts_while_full: int = 0
+    defragmentations_while_full: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UpkeepActions:
     """The maintenance that the leader of etcd performs now."""
 
-    compactions: tuple[int, ...] = ()
+    compaction_revisions: tuple[int, ...] = ()
     """The revisions before which the history is compacted, one after the other."""
     should_flush_log: bool = False
     """Whether to write empty log entries that push large ones out of etcd's memory.
@@ -137,7 +137,7 @@ class UpkeepActions:
     """Whether each member defragments its file, if it needs to."""
     is_quiet: bool = False
     """Whether nothing was written since the last check."""
-    next_check_delay_s: float = CHECK_INTERVAL_S
+    next_check_delay_s: float = UPKEEP_CHECK_INTERVAL_S
 
 
 def list_auto_compaction_arguments(user_flags: Collection[str]) -> tuple[str, ...]:
@@ -153,14 +153,14 @@ def decide_upkeep(
     is_quiet = status.revision == state.last_status.revision
     values_bytes = status.used_bytes if state.values_bytes is None else min(state.values_bytes, status.used_bytes)
     growth = status.used_bytes - values_bytes
-    is_large = status.revision > state.compacted_revision and (growth > rules.history_bytes or status.is_full)
+    is_large = status.revision > state.compacted_revision and (growth > rules.max_history_bytes or status.is_full)
     compactions = _plan_compactions(state, status.revision, rules, is_whole=is_large)
 
     written = state.written_bytes + (growth if is_large else 0)
     is_judged = written >= LOG_FLUSH_THRESHOLD_BYTES
     should_flush_log = is_judged and status.log_index - state.written_since_index < 2 * IN_MEMORY_LOG_ENTRIES
 
-    attempts_while_full = state.attempts_while_full if status.is_full and is_quiet else 0
+    attempts_while_full = state.defragmentations_while_full if status.is_full and is_quiet else 0
     if status.is_full:
         is_due = attempts_while_full < DEFRAGMENT_ATTEMPTS_IF_FULL or now >= state.next_defragment_at
     else:
@@ -172,7 +172,7 @@ def decide_upkeep(
     is_busy = (
         is_large
         or state.values_bytes is None
-        or status.used_bytes - state.last_status.used_bytes > _compute_harmless_growth(rules)
+        or status.used_bytes - state.last_status.used_bytes > _compute_busy_growth_threshold(rules)
     )
     after = replace(
         state,
@@ -184,23 +184,23 @@ def decide_upkeep(
         if is_judged
         else state.written_since_index,
         next_defragment_at=now + DEFRAGMENT_INTERVAL_S if should_defragment else state.next_defragment_at,
-        attempts_while_full=attempts_while_full + should_defragment,
+        defragmentations_while_full=attempts_while_full + should_defragment,
     )
     return after, UpkeepActions(
-        compactions=compactions,
+        compaction_revisions=compactions,
         should_flush_log=should_flush_log,
         should_defragment=should_defragment,
         is_quiet=is_quiet,
-        next_check_delay_s=BUSY_CHECK_INTERVAL_S if is_busy else CHECK_INTERVAL_S,
+        next_check_delay_s=BUSY_CHECK_INTERVAL_S if is_busy else UPKEEP_CHECK_INTERVAL_S,
     )
 
 
-def _compute_harmless_growth(rules: UpkeepRules) -> int:
+def _compute_busy_growth_threshold(rules: UpkeepRules) -> int:
     """Return the database growth between two checks above which etcd is checked more often.
 
     Less growth does not fill the history soon.
     """
-    return rules.history_bytes // 32
+    return rules.max_history_bytes // 32
 
 
 def _plan_compactions(state: UpkeepState, revision: int, rules: UpkeepRules, *, is_whole: bool) -> tuple[int, ...]:
@@ -208,12 +208,12 @@ def _plan_compactions(state: UpkeepState, revision: int, rules: UpkeepRules, *, 
 
     If the peers daemon triggers the saves, etcd is compacted after any change, so that it saves its file.
     """
-    if not rules.is_attended:
+    if not rules.is_saved_by_daemon:
         return (revision,) if is_whole else ()
     if not is_whole and revision <= max(state.last_status.revision, state.compacted_revision):
         return ()
     oldest = revision if is_whole else max(state.compacted_revision + 1, revision - MAX_HISTORY_REVISIONS)
-    return (*range(state.compacted_revision + COMPACTION_BATCH, oldest, COMPACTION_BATCH), oldest)
+    return (*range(state.compacted_revision + COMPACTION_BATCH_REVISIONS, oldest, COMPACTION_BATCH_REVISIONS), oldest)
 
 
 def needs_defragmentation(status: EtcdStatus, rules: UpkeepRules, *, is_quiet: bool) -> bool:
@@ -224,14 +224,14 @@ def needs_defragmentation(status: EtcdStatus, rules: UpkeepRules, *, is_quiet: b
     """
     free = status.size_bytes - status.used_bytes
     # `used_bytes` includes the pages of the last compaction until the next change, and a full etcd has none.
-    if status.size_bytes > _CROWDED_QUOTA_FRACTION * rules.quota_bytes and (
+    if status.size_bytes > _URGENT_DEFRAGMENT_FRACTION * rules.quota_bytes and (
         status.is_full or free > rules.quota_bytes / 4
     ):
         return True
     return is_quiet and free > max(status.used_bytes, 2 * MAX_HISTORY_BYTES)
 
 
-def may_skip_member(status: EtcdStatus, *, is_quiet: bool, is_running: bool) -> bool:
+def can_skip_defragmenting_member(status: EtcdStatus, *, is_quiet: bool, is_running: bool) -> bool:
     """Return whether defragmentation may move on from an etcd member that has not reported finishing.
 
     A member that runs may still be at work. If it is lost, a second one that pauses stops etcd: so would a full file.

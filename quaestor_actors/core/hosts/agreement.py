@@ -35,14 +35,14 @@ class HostDeclaration:
     floating_agents: frozenset[Floating]
 
     @property
-    def counts(self) -> dict[str, int]:
+    def count_by_item(self) -> dict[str, int]:
         """The declared hosts and floating agents as one mapping: 1 per host, the member count per agent."""
         return {_HOST_PREFIX + host: 1 for host in self.hosts} | {
             _AGENT_PREFIX + each.agent: each.count for each in self.floating_agents
         }
 
     @property
-    def slots(self) -> frozenset[Slot]:
+    def floating_members(self) -> frozenset[Slot]:
         """The members of all floating agents that the host's configuration lists."""
         return frozenset(slot for agent in self.floating_agents for slot in agent.slots)
 
@@ -55,7 +55,7 @@ class HostRecord:
     """
 
     declaration: HostDeclaration
-    dropped_slots: frozenset[Slot] = frozenset()
+    removed_members: frozenset[Slot] = frozenset()
     """The members that the host's last change has removed from its configuration."""
     earlier_digests: tuple[str, ...] = ()
     """The digests of the host's earlier declarations that led to the current one, the oldest first."""
@@ -65,7 +65,7 @@ class HostRecord:
 class Agreement:
     """The hosts and floating members of a cluster. Treat mappings as read-only."""
 
-    counts: Mapping[str, int] = field(default_factory=dict)
+    count_by_item: Mapping[str, int] = field(default_factory=dict)
     """The agreed hosts and floating agents as one mapping: 1 per host, the member count per agent.
 
     Items with the count 0 are left out.
@@ -75,7 +75,7 @@ class Agreement:
 
     The counts of the others come from a first declaration. Removed items stay here.
     """
-    records: Mapping[str, HostRecord] = field(default_factory=dict)
+    record_by_host: Mapping[str, HostRecord] = field(default_factory=dict)
     """The record of what each host's configuration has declared, by host.
 
     A host of version 0.2 has none.
@@ -84,27 +84,29 @@ class Agreement:
     @property
     def hosts(self) -> frozenset[str]:
         """The names of the hosts that belong to the cluster according to the agreement."""
-        return frozenset(item.removeprefix(_HOST_PREFIX) for item in self.counts if item.startswith(_HOST_PREFIX))
+        return frozenset(
+            item.removeprefix(_HOST_PREFIX) for item in self.count_by_item if item.startswith(_HOST_PREFIX)
+        )
 
     @property
     def declarations(self) -> dict[str, HostDeclaration]:
         """The hosts and floating agents that each agreed host's configuration declares, by host."""
-        return {host: self.records[host].declaration for host in sorted(self.hosts & self.records.keys())}
+        return {host: self.record_by_host[host].declaration for host in sorted(self.hosts & self.record_by_host.keys())}
 
     def has_member(self, slot: Slot) -> bool:
         """Return whether a floating member belongs to the cluster according to the agreement."""
-        return slot.number <= self.counts.get(_AGENT_PREFIX + slot.agent, 0)
+        return slot.number <= self.count_by_item.get(_AGENT_PREFIX + slot.agent, 0)
 
     def is_changed(self, agent: str) -> bool:
         """Return whether a floating agent's agreed member count was set by a configuration change."""
         return _AGENT_PREFIX + agent in self.changed_items
 
-    def is_removed(self, slot: Slot) -> bool:
+    def is_member_removed(self, slot: Slot) -> bool:
         """Return whether a floating member is known to have been removed from the cluster.
 
         A member that is not in the agreement may still belong to a host that has declared nothing.
         """
-        is_known = self.is_changed(slot.agent) or self.hosts <= self.records.keys()
+        is_known = self.is_changed(slot.agent) or self.hosts <= self.record_by_host.keys()
         return is_known and not self.has_member(slot)
 
 
@@ -121,8 +123,8 @@ def apply_declaration(
         own: its configuration.
         online_hosts: the hosts that are online.
     """
-    before = agreement.records.get(host)
-    if _HOST_PREFIX + host not in agreement.counts:
+    before = agreement.record_by_host.get(host)
+    if _HOST_PREFIX + host not in agreement.count_by_item:
         # It cannot list itself, unless it belongs to a set of hosts that takes the place of all listed ones.
         is_new = (
             _HOST_PREFIX + host not in agreement.changed_items
@@ -140,73 +142,75 @@ def apply_declaration(
         else _apply_changed_declaration(agreement, host, own, online_hosts)
     )
     # Hosts come first, as only listed ones have a say about agents. The host that declares is the last one to go.
-    items = {*after.counts, *(item for each in after.declarations.values() for item in each.counts)}
+    items = {*after.count_by_item, *(item for each in after.declarations.values() for item in each.count_by_item)}
     for item in sorted(items, key=lambda item: (item.startswith(_AGENT_PREFIX), item == _HOST_PREFIX + host, item)):
-        after = _reconcile_count(after, item)
+        after = _reconcile_item_count(after, item)
     return after
 
 
 def _apply_first_declaration(agreement: Agreement, host: str, own: HostDeclaration) -> Agreement:
     raised = {
         item: count
-        for item, count in own.counts.items()
-        if item not in agreement.changed_items and count > agreement.counts.get(item, 0)
+        for item, count in own.count_by_item.items()
+        if item not in agreement.changed_items and count > agreement.count_by_item.get(item, 0)
     }
-    records = {**agreement.records, host: HostRecord(declaration=own)}
-    return replace(agreement, counts={**agreement.counts, **raised}, records=records)
+    records = {**agreement.record_by_host, host: HostRecord(declaration=own)}
+    return replace(agreement, count_by_item={**agreement.count_by_item, **raised}, record_by_host=records)
 
 
 def _apply_changed_declaration(
     agreement: Agreement, host: str, own: HostDeclaration, online_hosts: AbstractSet[str]
 ) -> Agreement:
-    before, digest = agreement.records[host], _compute_digest(own)
-    is_old = any(digest in each.earlier_digests for each in agreement.records.values())
-    old, new = before.declaration.counts, own.counts
-    others = {name: each.counts for name, each in agreement.declarations.items() if name != host}
+    before, digest = agreement.record_by_host[host], _compute_declaration_digest(own)
+    is_old = any(digest in each.earlier_digests for each in agreement.record_by_host.values())
+    old, new = before.declaration.count_by_item, own.count_by_item
+    others = {name: each.count_by_item for name, each in agreement.declarations.items() if name != host}
     for item in sorted(old.keys() | new.keys()):
-        was, wanted, agreed = old.get(item, 0), new.get(item, 0), agreement.counts.get(item, 0)
+        was, wanted, agreed = old.get(item, 0), new.get(item, 0), agreement.count_by_item.get(item, 0)
         if was == wanted or (wanted <= agreed and was != agreed):
             continue
         held = {name: counts.get(item, 0) for name, counts in others.items() if is_old and item != _HOST_PREFIX + name}
         # A host that is away protects what it has, but keeps nothing from starting.
         if agreed not in (held[name] for name in held.keys() & online_hosts):
             kept = max((count for count in held.values() if count <= agreed), default=0)
-            agreement = _set_count(agreement, item, max(wanted, kept), is_change=True)
-    earlier_digests = (*before.earlier_digests, _compute_digest(before.declaration))
+            agreement = _set_item_count(agreement, item, max(wanted, kept), is_change=True)
+    earlier_digests = (*before.earlier_digests, _compute_declaration_digest(before.declaration))
     earlier_digests = (
         earlier_digests[: earlier_digests.index(digest)]
         if digest in earlier_digests
         else earlier_digests[-_MAX_EARLIER_DECLARATIONS:]
     )
     record = HostRecord(
-        declaration=own, dropped_slots=before.declaration.slots - own.slots, earlier_digests=earlier_digests
+        declaration=own,
+        removed_members=before.declaration.floating_members - own.floating_members,
+        earlier_digests=earlier_digests,
     )
-    return replace(agreement, records={**agreement.records, host: record})
+    return replace(agreement, record_by_host={**agreement.record_by_host, host: record})
 
 
-def _reconcile_count(agreement: Agreement, item: str) -> Agreement:
+def _reconcile_item_count(agreement: Agreement, item: str) -> Agreement:
     """Replace an agreed count that no host's configuration has by the highest configured one.
 
     A host's vote for itself counts only if a change has listed it.
     """
     is_changed = item in agreement.changed_items
     voters = (each for name, each in agreement.declarations.items() if is_changed or item != _HOST_PREFIX + name)
-    counts = {each.counts.get(item, 0) for each in voters}
-    if not counts or agreement.counts.get(item, 0) in counts:
+    counts = {each.count_by_item.get(item, 0) for each in voters}
+    if not counts or agreement.count_by_item.get(item, 0) in counts:
         return agreement
-    return _set_count(agreement, item, max(counts), is_change=item.startswith(_AGENT_PREFIX))
+    return _set_item_count(agreement, item, max(counts), is_change=item.startswith(_AGENT_PREFIX))
 
 
-def _set_count(agreement: Agreement, item: str, count: int, *, is_change: bool) -> Agreement:
-    counts = {each: value for each, value in {**agreement.counts, item: count}.items() if value}
+def _set_item_count(agreement: Agreement, item: str, count: int, *, is_change: bool) -> Agreement:
+    counts = {each: value for each, value in {**agreement.count_by_item, item: count}.items() if value}
     return replace(
         agreement,
-        counts=counts,
+        count_by_item=counts,
         changed_items=agreement.changed_items | {item} if is_change else agreement.changed_items,
     )
 
 
-def _compute_digest(declared: HostDeclaration) -> str:
+def _compute_declaration_digest(declared: HostDeclaration) -> str:
     agents = sorted((each.agent, each.count, each.spread, each.prefer) for each in declared.floating_agents)
     return sha256(repr((sorted(declared.hosts), agents)).encode()).hexdigest()[:12]
 
@@ -220,11 +224,11 @@ def list_floating_agents(agreement: Agreement, own: Iterable[Floating], placed_s
     """
     counts = {
         item.removeprefix(_AGENT_PREFIX): count
-        for item, count in agreement.counts.items()
+        for item, count in agreement.count_by_item.items()
         if item.startswith(_AGENT_PREFIX)
     }
     for slot in sorted(placed_slots):
-        if not agreement.has_member(slot) and not agreement.is_removed(slot):
+        if not agreement.has_member(slot) and not agreement.is_member_removed(slot):
             counts[slot.agent] = slot.number
     declared = (each for declaration in agreement.declarations.values() for each in declaration.floating_agents)
     known = {each.agent: each for each in own}

@@ -33,9 +33,9 @@ if TYPE_CHECKING:
 def format_agreement(agreement: Agreement) -> str:
     """Return an agreement as text."""
     document: _AgreementJson = {
-        "counts": dict(agreement.counts),
+        "counts": dict(agreement.count_by_item),
         "changed": sorted(agreement.changed_items),
-        "records": {host: _serialize_record(record) for host, record in agreement.records.items()},
+        "records": {host: _serialize_record(record) for host, record in agreement.record_by_host.items()},
     }
     return json.dumps(document, separators=(",", ":"), sort_keys=True)
 
@@ -47,7 +47,7 @@ def _serialize_record(record: HostRecord) -> _HostRecordJson:
             {"agent": each.agent, "count": each.count, "spread": each.spread, "prefer": each.prefer}
             for each in sorted(record.declaration.floating_agents, key=lambda each: each.agent)
         ],
-        "dropped": [(slot.agent, slot.number) for slot in sorted(record.dropped_slots)],
+        "dropped": [(slot.agent, slot.number) for slot in sorted(record.removed_members)],
         "earlier": record.earlier_digests,
     }
 
@@ -62,9 +62,9 @@ def parse_agreement(text: str) -> Agreement:
     try:
         document: _AgreementJson = json.loads(text)
         return Agreement(
-            counts={item: int(count) for item, count in document["counts"].items()},
+            count_by_item={item: int(count) for item, count in document["counts"].items()},
             changed_items=frozenset(map(str, document["changed"])),
-            records={host: _parse_record(record) for host, record in document["records"].items()},
+            record_by_host={host: _parse_record(record) for host, record in document["records"].items()},
         )
     except (AttributeError, KeyError, OverflowError, TypeError, ValueError):
         return Agreement()
@@ -82,6 +82,6 @@ def _parse_record(record: _HostRecordJson) -> HostRecord:
     )
     return HostRecord(
         declaration=HostDeclaration(hosts=frozenset(map(str, record["hosts"])), floating_agents=floating),
-        dropped_slots=frozenset(Slot(str(agent), int(number)) for agent, number in record["dropped"]),
+        removed_members=frozenset(Slot(str(agent), int(number)) for agent, number in record["dropped"]),
         earlier_digests=tuple(map(str, record["earlier"])),
     )

@@ -19,7 +19,7 @@ import re
 from collections.abc import Mapping
 
 from quaestor_actors.core.registry.location_key import escape_key_part, unescape_key_part
-from quaestor_actors.core.revision_offset import read_offset
+from quaestor_actors.core.revision_offset import parse_revision_offset
 from quaestor_actors.core.spec import Slot
 from quaestor_actors.core.store import Condition, HasRevision, KeyValue
 
@@ -46,37 +46,37 @@ def build_host_key(cluster: str, host: str) -> str:
     return f"{build_cluster_prefix(cluster)}hosts/{escape_key_part(host)}"
 
 
-def build_slot_key(cluster: str, slot: Slot) -> str:
+def build_placement_key(cluster: str, slot: Slot) -> str:
     """Return the etcd key that names the host on which a floating member is placed."""
-    return f"{build_cluster_prefix(cluster)}slots/{_format_slot_path(slot)}"
+    return f"{build_cluster_prefix(cluster)}slots/{_format_member_key_suffix(slot)}"
 
 
 def build_claim_key(cluster: str, slot: Slot) -> str:
     """Return the etcd key with which a host claims a floating member before running it."""
-    return f"{build_cluster_prefix(cluster)}claims/{_format_slot_path(slot)}"
+    return f"{build_cluster_prefix(cluster)}claims/{_format_member_key_suffix(slot)}"
 
 
 def build_job_record_key(cluster: str, slot: Slot) -> str:
     """Return the key of a floating job's record."""
-    return f"{build_cluster_prefix(cluster)}jobs/{_format_slot_path(slot)}"
+    return f"{build_cluster_prefix(cluster)}jobs/{_format_member_key_suffix(slot)}"
 
 
-def build_step_key(cluster: str, slot: Slot) -> str:
+def build_one_off_step_key(cluster: str, slot: Slot) -> str:
     """Return the key of a floating one-off step's record."""
-    return f"{build_cluster_prefix(cluster)}steps/{_format_slot_path(slot)}"
+    return f"{build_cluster_prefix(cluster)}steps/{_format_member_key_suffix(slot)}"
 
 
-def build_offset_key(cluster: str) -> str:
+def build_token_offset_key(cluster: str) -> str:
     """Return the key of the number that is added to all fencing tokens: `core.revision_offset`."""
     return f"{build_cluster_prefix(cluster)}offset"
 
 
 def to_fencing_token(entries: Mapping[str, KeyValue], cluster: str, revision: int) -> int:
     """Return the fencing token of a claim that was created at a revision."""
-    return revision + read_offset(entries.get(build_offset_key(cluster)))
+    return revision + parse_revision_offset(entries.get(build_token_offset_key(cluster)))
 
 
-def require_unchanged(entries: Mapping[str, KeyValue], key: str) -> Condition:
+def build_unchanged_condition(entries: Mapping[str, KeyValue], key: str) -> Condition:
     """Return the transaction condition that a key is still as in `entries`, or still missing."""
     found = entries.get(key)
     return HasRevision(key=key, mod_revision=0 if found is None else found.mod_revision)
@@ -88,29 +88,29 @@ def parse_host_key(cluster: str, key: str) -> str | None:
     return host if host and key == build_host_key(cluster, host) else None
 
 
-def parse_slot_key(cluster: str, key: str) -> Slot | None:
+def parse_placement_key(cluster: str, key: str) -> Slot | None:
     """Return the floating member that a placement key refers to, or None for other keys."""
-    slot = parse_slot(key)
-    return slot if slot is not None and key == build_slot_key(cluster, slot) else None
+    slot = parse_member_from_key(key)
+    return slot if slot is not None and key == build_placement_key(cluster, slot) else None
 
 
 def parse_claim_key(cluster: str, key: str) -> Slot | None:
     """Return the floating member that a claim key refers to, or None for other keys."""
-    slot = parse_slot(key)
+    slot = parse_member_from_key(key)
     return slot if slot is not None and key == build_claim_key(cluster, slot) else None
 
 
 def parse_job_record_key(cluster: str, key: str) -> Slot | None:
     """Return the floating job that a job record key refers to, or None for other keys."""
-    slot = parse_slot(key)
+    slot = parse_member_from_key(key)
     return slot if slot is not None and key == build_job_record_key(cluster, slot) else None
 
 
-def _format_slot_path(slot: Slot) -> str:
+def _format_member_key_suffix(slot: Slot) -> str:
     return f"{escape_key_part(slot.agent)}/{slot.number}"
 
 
-def parse_slot(key: str) -> Slot | None:
+def parse_member_from_key(key: str) -> Slot | None:
     """Return the floating member named by the last two parts of an etcd key, or None."""
     path, _, number = key.rpartition("/")
     agent = path.rpartition("/")[2]

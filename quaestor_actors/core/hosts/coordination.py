@@ -26,25 +26,25 @@ from typing import assert_never
 
 from quaestor_actors.core import follower
 from quaestor_actors.core.follower import (
-    FIRST_RETRY_S,
-    MAX_RETRY_S,
-    REFUSED_RETRY_S,
+    MAX_ETCD_RETRY_DELAY_S,
+    MIN_ETCD_RETRY_DELAY_S,
+    RETRY_DELAY_AFTER_REFUSAL_S,
     GrantedLease,
-    KeyFollower,
+    KeyWatcherState,
     LeaseLoss,
 )
 from quaestor_actors.core.hosts import cluster_keys
 from quaestor_actors.core.hosts.grants import (
-    Grant,
+    FloatingMemberGrant,
     HostLeaving,
     JobRecord,
     LeaseTerm,
-    RunningSlotsChanged,
+    OneOffStepNeeds,
+    RunningMembersChanged,
     StepAnswer,
-    StepNeeds,
 )
-from quaestor_actors.core.hosts.roles import RoleKeys
-from quaestor_actors.core.hosts.step_claims import ConditionalWrite, SeenStepRequests, StepKeys
+from quaestor_actors.core.hosts.roles import PlacementPlanner
+from quaestor_actors.core.hosts.step_claims import ConditionalWrite, OneOffStepClaims, SeenStepRequests
 from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.core.store import (
     MAX_OPERATIONS,
@@ -57,9 +57,9 @@ from quaestor_actors.core.store import (
     Put,
     WatchBatch,
 )
-from quaestor_actors.core.store_requests import ChangeFailed, ChangeStore, RevokeLease, StoreChanged
+from quaestor_actors.core.store_requests import ChangeStore, RevokeLease, TransactionFailed, TransactionFinished
 
-_MAX_RECORDS_PER_CHANGE = MAX_OPERATIONS // 3
+_MAX_JOB_RECORDS_PER_WRITE = MAX_OPERATIONS // 3
 """The maximum number of job records in one transaction. Each needs three conditions."""
 
 
@@ -78,7 +78,7 @@ class CoordinationRules:
 
     Other hosts take over its members that long after it was lost.
     """
-    refresh_s: float = 1.0
+    refresh_interval_s: float = 1.0
     """The interval at which the lease is renewed."""
 
     @property
@@ -94,14 +94,14 @@ class CoordinationState:
     Treat mappings as read-only; times are seconds of a clock that runs while the machine sleeps.
     """
 
-    follower: KeyFollower = field(default_factory=KeyFollower)
+    follower: KeyWatcherState = field(default_factory=KeyWatcherState)
     entries: Mapping[str, KeyValue] = field(default_factory=dict)
     """This host's copy of all the cluster's etcd entries, by key."""
 
-    pending_change: int | None = None
+    pending_write_number: int | None = None
     """The number of the etcd write that is in flight, or None if there is none."""
-    last_change: int = 0
-    next_change_at: float = 0.0
+    last_write_number: int = 0
+    next_write_at: float = 0.0
     """The earliest time at which the next etcd write may be sent after a failed one."""
 
     awaited_revision: int = 0
@@ -110,42 +110,42 @@ class CoordinationState:
     Until the watch has delivered that revision, the host writes nothing else.
     """
 
-    granted_tokens: Mapping[Slot, int] = field(default_factory=dict)
+    token_by_granted_member: Mapping[Slot, int] = field(default_factory=dict)
     """The fencing token of each floating member that may run on this host.
 
     The token grows with each move.
     """
     grant_number: int = 0
-    """The sequence number of the last `Grant`, which tells the agents which floating members may run.
+    """The sequence number of the last `FloatingMemberGrant`, which tells the agents which floating members may run.
 
     It is greater than the numbers of all predecessors.
     """
-    has_granted: bool = False
+    has_sent_grant: bool = False
     """Whether the agents were told at least once which floating members may run here, even if none may."""
-    running_slots: frozenset[Slot] | None = None
+    running_members: frozenset[Slot] | None = None
     """The floating members that have or are about to get a process on this host, or None if unknown."""
-    applied_grant: int = 0
-    """The number of the last `Grant` of floating members that the agents have applied.
+    applied_grant_number: int = 0
+    """The number of the last `FloatingMemberGrant` of floating members that the agents have applied.
 
-    `running_slots` results from it.
+    `running_members` results from it.
     """
-    records: Mapping[Slot, JobRecord] = field(default_factory=dict)
+    job_records: Mapping[Slot, JobRecord] = field(default_factory=dict)
     """The records of this host's floating jobs, as they should be written to etcd."""
-    steps: StepNeeds = field(default_factory=StepNeeds)
+    steps: OneOffStepNeeds = field(default_factory=OneOffStepNeeds)
     seen_step_requests: SeenStepRequests = field(default_factory=dict)
     is_leaving: bool = False
     """Whether the host is about to stop, so that it claims no more members and does not coordinate."""
 
     @property
-    def term(self) -> LeaseTerm | None:
+    def lease_term(self) -> LeaseTerm | None:
         """The host's etcd lease and the time at which it ends, or None if it has no lease."""
         lease = self.follower.lease
-        return None if lease is None else LeaseTerm(lease=lease.number, ends_at=lease.ends_at)
+        return None if lease is None else LeaseTerm(lease=lease.number, ends_at=lease.expires_at)
 
     @property
-    def is_current(self) -> bool:
+    def is_synced_with_etcd(self) -> bool:
         """Whether the local copy of the etcd keys is up to date, apart from changes still in the watch."""
-        return self.follower.is_current
+        return self.follower.are_keys_up_to_date
 
     @property
     def store_error(self) -> str | None:
@@ -153,27 +153,27 @@ class CoordinationState:
         return None if self.follower.outage is None else self.follower.outage.reason
 
 
-Event = follower.FollowerEvent | StoreChanged | ChangeFailed | RunningSlotsChanged | HostLeaving
+Event = follower.KeyWatcherEvent | TransactionFinished | TransactionFailed | RunningMembersChanged | HostLeaving
 
 
 # Effects
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class KillSlots:
+class KillFloatingMembers:
     """The effect that kills floating members at once, because other hosts may run them from now on."""
 
     slots: frozenset[Slot]
     reason: str
 
 
-Effect = follower.FollowerRequest | RevokeLease | ChangeStore | Grant | KillSlots
+Effect = follower.KeyWatcherRequest | RevokeLease | ChangeStore | FloatingMemberGrant | KillFloatingMembers
 
 
 Transition = tuple[CoordinationState, list[Effect]]
 
 
-def create_state(
+def create_coordination_state(
     *, now: float, term: LeaseTerm | None = None, granted_tokens: dict[Slot, int] | None = None
 ) -> CoordinationState:
     """Return the initial coordination state of a host.
@@ -184,26 +184,30 @@ def create_state(
         granted_tokens: the members that the predecessor was entitled to run; if the term is over, they are killed.
     """
     return CoordinationState(
-        follower=KeyFollower(lease=None if term is None else GrantedLease(number=term.lease, ends_at=term.ends_at)),
-        granted_tokens=dict(granted_tokens or {}),
+        follower=KeyWatcherState(
+            lease=None if term is None else GrantedLease(number=term.lease, expires_at=term.ends_at)
+        ),
+        token_by_granted_member=dict(granted_tokens or {}),
         # Greater than any number of a predecessor, which has made fewer than a thousand grants a second.
         grant_number=int(now * 1000),
-        next_change_at=now,
+        next_write_at=now,
     )
 
 
 def decide(state: CoordinationState, event: Event, now: float, rules: CoordinationRules) -> Transition:
     """Apply an event to the coordination state, and return the next state and the effects to perform."""
     state = _handle_event(state, event, now, rules)
-    if state.is_current and (state.steps.requests or state.seen_step_requests):
+    if state.is_synced_with_etcd and (state.steps.requests or state.seen_step_requests):
         state = replace(
             state,
-            seen_step_requests=_build_step_keys(state, rules).record_requests(state.steps, state.seen_step_requests),
+            seen_step_requests=_build_one_off_step_claims(state, rules).record_new_run_requests(
+                state.steps, state.seen_step_requests
+            ),
         )
-    state, effects = _update_grant(state, now, rules)
-    state, requests = _plan_requests(state, now, rules)
-    state, changes = _plan_store_change(state, now, rules)
-    if state.store_error is not None and state.pending_change is None and now >= state.next_change_at:
+    state, effects = _update_granted_members(state, now, rules)
+    state, requests = _plan_lease_and_watch_requests(state, now, rules)
+    state, changes = _plan_next_etcd_write(state, now, rules)
+    if state.store_error is not None and state.pending_write_number is None and now >= state.next_write_at:
         state = replace(state, follower=follower.clear_resolved_outage(state.follower))
     return state, [*effects, *requests, *changes]
 
@@ -214,10 +218,10 @@ def find_next_deadline(state: CoordinationState, now: float, rules: Coordination
     Call this after a decision at `now`.
     """
     times = follower.list_deadlines(state.follower, _select_lease_rules(state, rules))
-    if state.pending_change is None:
-        times.append(state.next_change_at)
-    if state.term is not None:
-        times.append(state.term.ends_at - rules.margin_s)
+    if state.pending_write_number is None:
+        times.append(state.next_write_at)
+    if state.lease_term is not None:
+        times.append(state.lease_term.ends_at - rules.margin_s)
     return min((at for at in times if at > now), default=None)
 
 
@@ -234,23 +238,23 @@ def find_coordinator(state: CoordinationState, rules: CoordinationRules) -> str 
 
 def _find_own_claims(state: CoordinationState, rules: CoordinationRules) -> dict[Slot, int]:
     """Return the members that this host has claimed under its lease, each with its fencing token."""
-    if state.term is None:
+    if state.lease_term is None:
         return {}
     claims = {}
     for key, entry in state.entries.items():
         slot = cluster_keys.parse_claim_key(rules.cluster, key)
-        if slot is not None and entry.lease == state.term.lease:
+        if slot is not None and entry.lease == state.lease_term.lease:
             claims[slot] = cluster_keys.to_fencing_token(state.entries, rules.cluster, entry.create_revision)
     return claims
 
 
-def read_stored_records(state: CoordinationState, rules: CoordinationRules) -> dict[Slot, JobRecord] | None:
+def read_stored_job_records(state: CoordinationState, rules: CoordinationRules) -> dict[Slot, JobRecord] | None:
     """Return etcd's job records of the members that this host has claimed, or None if not known now.
 
     The watch delivers changes in their order. So a host that knows its claim knows everything that the host before it
     has written, and that host can write nothing more.
     """
-    if not state.is_current:
+    if not state.is_synced_with_etcd:
         return None
     found = {
         slot: (token, state.entries.get(cluster_keys.build_job_record_key(rules.cluster, slot)))
@@ -259,24 +263,24 @@ def read_stored_records(state: CoordinationState, rules: CoordinationRules) -> d
     return {slot: JobRecord(token=token, text=entry.value if entry else "") for slot, (token, entry) in found.items()}
 
 
-def answer_steps(state: CoordinationState, rules: CoordinationRules) -> dict[Slot, StepAnswer] | None:
+def answer_one_off_step_requests(state: CoordinationState, rules: CoordinationRules) -> dict[Slot, StepAnswer] | None:
     """Return etcd's result for each floating one-off step that this host needs, or None if not known now."""
-    if not state.is_current:
+    if not state.is_synced_with_etcd:
         return None
-    keys = _build_step_keys(state, rules)
+    keys = _build_one_off_step_claims(state, rules)
     return {
         slot: keys.answer_request(slot, request, state.seen_step_requests)
         for slot, request in state.steps.requests.items()
     }
 
 
-def _build_step_keys(state: CoordinationState, rules: CoordinationRules) -> StepKeys:
-    return StepKeys(entries=state.entries, cluster=rules.cluster, host=rules.host)
+def _build_one_off_step_claims(state: CoordinationState, rules: CoordinationRules) -> OneOffStepClaims:
+    return OneOffStepClaims(entries=state.entries, cluster=rules.cluster, host=rules.host)
 
 
-def build_role_keys(state: CoordinationState, rules: CoordinationRules) -> RoleKeys:
+def build_placement_planner(state: CoordinationState, rules: CoordinationRules) -> PlacementPlanner:
     """Return the planner of this host's presence and placement writes, based on the current etcd keys."""
-    return RoleKeys(
+    return PlacementPlanner(
         entries=state.entries,
         cluster=rules.cluster,
         host=rules.host,
@@ -285,15 +289,15 @@ def build_role_keys(state: CoordinationState, rules: CoordinationRules) -> RoleK
     )
 
 
-def _may_participate(state: CoordinationState, rules: CoordinationRules) -> bool:
+def _may_coordinate_and_claim(state: CoordinationState, rules: CoordinationRules) -> bool:
     """Return whether this host may coordinate and claim members."""
-    return not state.is_leaving and not build_role_keys(state, rules).is_unlisted(rules.host)
+    return not state.is_leaving and not build_placement_planner(state, rules).is_host_not_in_agreement(rules.host)
 
 
 def _is_placed_here(state: CoordinationState, slot: Slot, rules: CoordinationRules) -> bool:
     """Return whether the coordinator has placed a member on this host."""
-    found = state.entries.get(cluster_keys.build_slot_key(rules.cluster, slot))
-    return found is not None and found.value == rules.host and slot not in state.steps.slots
+    found = state.entries.get(cluster_keys.build_placement_key(rules.cluster, slot))
+    return found is not None and found.value == rules.host and slot not in state.steps.configured_steps
 
 
 def _should_run_here(state: CoordinationState, slot: Slot, token: int, rules: CoordinationRules) -> bool:
@@ -301,9 +305,9 @@ def _should_run_here(state: CoordinationState, slot: Slot, token: int, rules: Co
 
     It should if it is placed here, or is a one-off step whose run is not over.
     """
-    if not _may_participate(state, rules):
+    if not _may_coordinate_and_claim(state, rules):
         return False
-    if _build_step_keys(state, rules).find_digest(slot, token) is None:
+    if _build_one_off_step_claims(state, rules).find_running_step_digest(slot, token) is None:
         return _is_placed_here(state, slot, rules)
     result = state.steps.results.get(slot)
     return result is None or result.token != token
@@ -314,26 +318,26 @@ def _should_run_here(state: CoordinationState, slot: Slot, token: int, rules: Co
 
 def _handle_event(state: CoordinationState, event: Event, now: float, rules: CoordinationRules) -> CoordinationState:
     match event:
-        case StoreChanged() | ChangeFailed():
-            return _handle_change_result(state, event, now) if event.number == state.pending_change else state
-        case RunningSlotsChanged():
+        case TransactionFinished() | TransactionFailed():
+            return _handle_write_result(state, event, now) if event.number == state.pending_write_number else state
+        case RunningMembersChanged():
             return replace(
                 state,
-                running_slots=event.running_slots,
-                applied_grant=event.applied_grant,
-                records=event.records,
+                running_members=event.running_members,
+                applied_grant_number=event.applied_grant,
+                job_records=event.job_records,
                 steps=event.steps,
             )
         case HostLeaving():
             return replace(state, is_leaving=True)
         case _:
-            return _handle_follower_event(state, event, now, rules)
+            return _handle_lease_or_watch_event(state, event, now, rules)
 
 
-def _handle_follower_event(
-    state: CoordinationState, event: follower.FollowerEvent, now: float, rules: CoordinationRules
+def _handle_lease_or_watch_event(
+    state: CoordinationState, event: follower.KeyWatcherEvent, now: float, rules: CoordinationRules
 ) -> CoordinationState:
-    following, update = follower.handle_follower_event(state.follower, event, now, rules)
+    following, update = follower.handle_key_watcher_event(state.follower, event, now, rules)
     state = replace(state, follower=following)
     match update:
         case Listing():
@@ -352,22 +356,22 @@ def _handle_follower_event(
             return state
 
 
-def _handle_change_result(
-    state: CoordinationState, event: StoreChanged | ChangeFailed, now: float
+def _handle_write_result(
+    state: CoordinationState, event: TransactionFinished | TransactionFailed, now: float
 ) -> CoordinationState:
-    state = replace(state, pending_change=None)
+    state = replace(state, pending_write_number=None)
     match event:
-        case StoreChanged(has_succeeded=True):
+        case TransactionFinished(has_succeeded=True):
             return replace(state, awaited_revision=event.revision)
-        case StoreChanged():
+        case TransactionFinished():
             # The store has changed, and the watch has yet to deliver that.
-            return replace(state, next_change_at=now + FIRST_RETRY_S)
-        case ChangeFailed():
+            return replace(state, next_write_at=now + MIN_ETCD_RETRY_DELAY_S)
+        case TransactionFailed():
             # The store may have made the change: list everything before the next decision.
             following = follower.with_outage(state.follower, event.reason, now)
-            following = follower.schedule_relisting(following, event.reason, now + FIRST_RETRY_S)
-            delay_s = REFUSED_RETRY_S if event.is_refused else MAX_RETRY_S
-            return replace(state, follower=following, next_change_at=now + delay_s)
+            following = follower.schedule_relisting(following, event.reason, now + MIN_ETCD_RETRY_DELAY_S)
+            delay_s = RETRY_DELAY_AFTER_REFUSAL_S if event.is_refused else MAX_ETCD_RETRY_DELAY_S
+            return replace(state, follower=following, next_write_at=now + delay_s)
         case _:
             assert_never(event)
 
@@ -377,37 +381,42 @@ def _forget_own_claims(state: CoordinationState, rules: CoordinationRules) -> Co
     own = {cluster_keys.build_claim_key(rules.cluster, slot) for slot in _find_own_claims(state, rules)}
     entries = {key: entry for key, entry in state.entries.items() if key not in own}
     # If members are still granted, this makes the next decision send an empty grant.
-    has_granted = state.has_granted and not state.granted_tokens
-    return replace(state, entries=entries, granted_tokens={}, has_granted=has_granted)
+    has_granted = state.has_sent_grant and not state.token_by_granted_member
+    return replace(state, entries=entries, token_by_granted_member={}, has_sent_grant=has_granted)
 
 
 # What this host may run
 
 
-def _update_grant(state: CoordinationState, now: float, rules: CoordinationRules) -> Transition:
+def _update_granted_members(state: CoordinationState, now: float, rules: CoordinationRules) -> Transition:
     """Allow the floating members that this host may run now, and kill those whose claims it has lost.
 
     A claim is lost if it is gone without having been released.
     """
     if not may_run_claimed_members(state, now, rules):
-        slots_to_kill = frozenset(state.granted_tokens) | (state.running_slots or frozenset())
-        reason = "the host's lease is lost" if state.term is None else "the host's lease could not be kept alive"
-        return _issue_grant(state, {}, slots_to_kill, reason)
-    claims, running = _find_own_claims(state, rules), state.running_slots or frozenset()
-    if not state.is_current:
+        slots_to_kill = frozenset(state.token_by_granted_member) | (state.running_members or frozenset())
+        reason = "the host's lease is lost" if state.lease_term is None else "the host's lease could not be kept alive"
+        return _emit_grant_and_kills(state, {}, slots_to_kill, reason)
+    claims, running = _find_own_claims(state, rules), state.running_members or frozenset()
+    if not state.is_synced_with_etcd:
         # Claims last as long as the lease, whatever has changed in the store meanwhile.
-        unknown = running - claims.keys() - state.granted_tokens.keys()
-        return _issue_grant(
-            state, {} if state.is_leaving else dict(state.granted_tokens), unknown, "the host knows no claim on it"
+        unknown = running - claims.keys() - state.token_by_granted_member.keys()
+        return _emit_grant_and_kills(
+            state,
+            {} if state.is_leaving else dict(state.token_by_granted_member),
+            unknown,
+            "the host knows no claim on it",
         )
-    lost = (running | frozenset(state.granted_tokens)) - claims.keys()
+    lost = (running | frozenset(state.token_by_granted_member)) - claims.keys()
     may_run = {slot: token for slot, token in claims.items() if _should_run_here(state, slot, token, rules)}
-    keys = _build_step_keys(state, rules)
-    digests = {token: digest for slot, token in may_run.items() if (digest := keys.find_digest(slot, token))}
-    return _issue_grant(state, may_run, lost, "the host's claim is lost", digests)
+    keys = _build_one_off_step_claims(state, rules)
+    digests = {
+        token: digest for slot, token in may_run.items() if (digest := keys.find_running_step_digest(slot, token))
+    }
+    return _emit_grant_and_kills(state, may_run, lost, "the host's claim is lost", digests)
 
 
-def _issue_grant(
+def _emit_grant_and_kills(
     state: CoordinationState,
     slots: dict[Slot, int],
     slots_to_kill: frozenset[Slot],
@@ -415,31 +424,33 @@ def _issue_grant(
     digests: Mapping[int, str] | None = None,
 ) -> Transition:
     kills: list[Effect] = (
-        [KillSlots(slots=slots_to_kill, reason=f"{reason}, so another host may run it")] if slots_to_kill else []
+        [KillFloatingMembers(slots=slots_to_kill, reason=f"{reason}, so another host may run it")]
+        if slots_to_kill
+        else []
     )
-    if slots == state.granted_tokens and state.has_granted:
+    if slots == state.token_by_granted_member and state.has_sent_grant:
         return state, kills
     number = state.grant_number + 1
     # The grant goes first, so that no agent restarts a member that is killed.
-    grant = Grant(number=number, tokens_by_slot=slots, digests=digests or {})
-    return replace(state, granted_tokens=slots, grant_number=number, has_granted=True), [grant, *kills]
+    grant = FloatingMemberGrant(number=number, token_by_member=slots, step_digest_by_token=digests or {})
+    return replace(state, token_by_granted_member=slots, grant_number=number, has_sent_grant=True), [grant, *kills]
 
 
 # Requests: the lease, the list and the watch
 
 
-def _plan_requests(state: CoordinationState, now: float, rules: CoordinationRules) -> Transition:
+def _plan_lease_and_watch_requests(state: CoordinationState, now: float, rules: CoordinationRules) -> Transition:
     revocations: list[Effect] = []
     if (
         state.is_leaving
-        and state.term is not None
+        and state.lease_term is not None
         and state.follower.pending_lease_request is None
-        and _has_left(state, rules)
+        and _has_released_all_members(state, rules)
     ):
-        revocations.append(RevokeLease(lease=state.term.lease))
+        revocations.append(RevokeLease(lease=state.lease_term.lease))
         state = replace(state, follower=replace(state.follower, lease=None))
     # During a change, a list could be from before it or from after it.
-    may_list = state.pending_change is None
+    may_list = state.pending_write_number is None
     following, requests = follower.take_due_requests(
         state.follower, now, _select_lease_rules(state, rules), may_list=may_list
     )
@@ -448,95 +459,108 @@ def _plan_requests(state: CoordinationState, now: float, rules: CoordinationRule
 
 def _select_lease_rules(state: CoordinationState, rules: CoordinationRules) -> CoordinationRules | None:
     """Return the settings for keeping the lease, or None if the host is leaving and needs no new lease."""
-    return None if state.is_leaving and state.term is None else rules
+    return None if state.is_leaving and state.lease_term is None else rules
 
 
-def _has_left(state: CoordinationState, rules: CoordinationRules) -> bool:
+def _has_released_all_members(state: CoordinationState, rules: CoordinationRules) -> bool:
     """Return whether all agents have confirmed that nothing floating runs here, and all claims are released."""
-    has_stopped = state.running_slots == frozenset() and state.applied_grant >= state.grant_number
-    return has_stopped and state.is_current and state.pending_change is None and not _find_own_claims(state, rules)
+    has_stopped = state.running_members == frozenset() and state.applied_grant_number >= state.grant_number
+    return (
+        has_stopped
+        and state.is_synced_with_etcd
+        and state.pending_write_number is None
+        and not _find_own_claims(state, rules)
+    )
 
 
 # Requests: one change at a time
 
 
-def _plan_store_change(
+def _plan_next_etcd_write(
     state: CoordinationState, now: float, rules: CoordinationRules
 ) -> tuple[CoordinationState, list[ChangeStore]]:
     """Return the new state and the next write to etcd, if one is due and possible.
 
     There is one change at a time. It is made only if the facts that it was decided on still hold.
     """
-    is_busy = state.pending_change is not None or now < state.next_change_at
-    if state.term is None or is_busy or not state.is_current:
+    is_busy = state.pending_write_number is not None or now < state.next_write_at
+    if state.lease_term is None or is_busy or not state.is_synced_with_etcd:
         return state, []
-    if now >= state.term.ends_at - rules.margin_s or state.follower.revision < state.awaited_revision:
+    if now >= state.lease_term.ends_at - rules.margin_s or state.follower.revision < state.awaited_revision:
         return state, []
-    roles, lease, has_role = build_role_keys(state, rules), state.term.lease, _may_participate(state, rules)
+    roles, lease, has_role = (
+        build_placement_planner(state, rules),
+        state.lease_term.lease,
+        _may_coordinate_and_claim(state, rules),
+    )
     change = (
-        (None if state.is_leaving else roles.plan_announcement(lease))
-        or (None if has_role else roles.plan_withdrawal(lease))
-        or _plan_record_writes(state, rules)
-        or _build_step_keys(state, rules).plan_result_write(state.steps)
+        (None if state.is_leaving else roles.plan_host_registration(lease))
+        or (None if has_role else roles.plan_host_deregistration(lease))
+        or _plan_job_record_writes(state, rules)
+        or _build_one_off_step_claims(state, rules).plan_result_write(state.steps)
         or _plan_claim_release(state, rules)
-        or ((roles.plan_coordination(lease) or _plan_claim(state, state.term, rules)) if has_role else None)
+        or (
+            (roles.plan_coordinator_writes(lease) or _plan_member_claim(state, state.lease_term, rules))
+            if has_role
+            else None
+        )
     )
     if change is None:
         return state, []
     operations, conditions = change
-    number = state.last_change + 1
+    number = state.last_write_number + 1
     request = ChangeStore(number=number, operations=tuple(operations), conditions=tuple(conditions))
-    return replace(state, pending_change=number, last_change=number), [request]
+    return replace(state, pending_write_number=number, last_write_number=number), [request]
 
 
-def _plan_claim(state: CoordinationState, term: LeaseTerm, rules: CoordinationRules) -> ConditionalWrite | None:
+def _plan_member_claim(state: CoordinationState, term: LeaseTerm, rules: CoordinationRules) -> ConditionalWrite | None:
     for key in sorted(state.entries):
-        slot = cluster_keys.parse_slot_key(rules.cluster, key)
+        slot = cluster_keys.parse_placement_key(rules.cluster, key)
         if slot is None or not _is_placed_here(state, slot, rules):
             continue
         claim = cluster_keys.build_claim_key(rules.cluster, slot)
         if claim not in state.entries:
             # The coordinator may have moved the member meanwhile.
             return [Put(key=claim, value=rules.host, lease=term.lease)], [
-                _require_unchanged(state, key),
-                _require_unchanged(state, claim),
+                _build_unchanged_condition(state, key),
+                _build_unchanged_condition(state, claim),
             ]
-    roles = build_role_keys(state, rules)
-    requests = {slot: each for slot, each in state.steps.requests.items() if not roles.is_served_elsewhere(slot)}
-    return _build_step_keys(state, rules).plan_claim(
+    roles = build_placement_planner(state, rules)
+    requests = {slot: each for slot, each in state.steps.requests.items() if not roles.is_step_a_member_elsewhere(slot)}
+    return _build_one_off_step_claims(state, rules).plan_claim(
         replace(state.steps, requests=requests), state.seen_step_requests, term.lease
     )
 
 
-def _plan_record_writes(state: CoordinationState, rules: CoordinationRules) -> ConditionalWrite | None:
+def _plan_job_record_writes(state: CoordinationState, rules: CoordinationRules) -> ConditionalWrite | None:
     """Return the etcd write that updates the records of this host's floating jobs, or None.
 
     Each record is written on the condition that the claim with its fencing token still holds.
     """
-    stored = (read_stored_records(state, rules) if state.records else None) or {}
+    stored = (read_stored_job_records(state, rules) if state.job_records else None) or {}
     operations: list[Operation] = []
     conditions: list[Condition] = []
-    for slot, record in sorted(state.records.items()):
+    for slot, record in sorted(state.job_records.items()):
         known = stored.get(slot)
         is_behind = known is not None and known.token == record.token and known != record
         # The record of a removed job is deleted, and must not come back.
-        slot_key = cluster_keys.build_slot_key(rules.cluster, slot)
-        if is_behind and slot_key in state.entries and len(operations) < _MAX_RECORDS_PER_CHANGE:
+        slot_key = cluster_keys.build_placement_key(rules.cluster, slot)
+        if is_behind and slot_key in state.entries and len(operations) < _MAX_JOB_RECORDS_PER_WRITE:
             key, claim = (
                 cluster_keys.build_job_record_key(rules.cluster, slot),
                 cluster_keys.build_claim_key(rules.cluster, slot),
             )
             operations.append(Put(key=key, value=record.text))
-            conditions += [_require_unchanged(state, each) for each in (claim, slot_key, key)]
+            conditions += [_build_unchanged_condition(state, each) for each in (claim, slot_key, key)]
     return (operations, conditions) if operations else None
 
 
 def _plan_claim_release(state: CoordinationState, rules: CoordinationRules) -> ConditionalWrite | None:
     """Return the etcd write that releases the claims on members that have moved away and stopped here."""
-    if state.running_slots is None or state.applied_grant < state.grant_number:
+    if state.running_members is None or state.applied_grant_number < state.grant_number:
         return None
     claims = _find_own_claims(state, rules)
-    stopped = claims.keys() - state.granted_tokens.keys() - state.running_slots
+    stopped = claims.keys() - state.token_by_granted_member.keys() - state.running_members
     releasable = sorted(slot for slot in stopped if not _should_run_here(state, slot, claims[slot], rules))
     if not releasable:
         return None
@@ -544,10 +568,15 @@ def _plan_claim_release(state: CoordinationState, rules: CoordinationRules) -> C
     releasable = releasable[: MAX_OPERATIONS // 2]
     released = [cluster_keys.build_claim_key(rules.cluster, slot) for slot in releasable]
     # If the coordinator has moved a member back here, it starts again under the claim that is still there.
-    places = [_require_unchanged(state, cluster_keys.build_slot_key(rules.cluster, slot)) for slot in releasable]
+    places = [
+        _build_unchanged_condition(state, cluster_keys.build_placement_key(rules.cluster, slot)) for slot in releasable
+    ]
     # This change may take effect late, when the host has claimed a step anew under the same lease.
-    return [Delete(key=key) for key in released], [*(_require_unchanged(state, key) for key in released), *places]
+    return [Delete(key=key) for key in released], [
+        *(_build_unchanged_condition(state, key) for key in released),
+        *places,
+    ]
 
 
-def _require_unchanged(state: CoordinationState, key: str) -> Condition:
-    return cluster_keys.require_unchanged(state.entries, key)
+def _build_unchanged_condition(state: CoordinationState, key: str) -> Condition:
+    return cluster_keys.build_unchanged_condition(state.entries, key)

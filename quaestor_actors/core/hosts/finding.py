@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from quaestor_actors.core.hosts.membership import KnownHost
-from quaestor_actors.core.states import ActorState, HostPresence
+from quaestor_actors.core.states import ActorState, HostConnectionState
 from quaestor_actors.core.tree.child_actors import ChildActor
 from quaestor_actors.core.wire_message import WireMessage
 
@@ -66,7 +66,7 @@ def check_actor_availability(name: str, child: ChildActor | None, known_names: I
     return ActorAvailability(trouble=problem, reason=f"it {state}: {child.reason}")
 
 
-def find_actor_on_host(host: KnownHost, answer: ActorAvailability | None) -> ActorAvailability:
+def check_actor_on_host(host: KnownHost, answer: ActorAvailability | None) -> ActorAvailability:
     """Return whether an actor on another host can receive messages, from that host's answer or silence.
 
     Args:
@@ -75,8 +75,8 @@ def find_actor_on_host(host: KnownHost, answer: ActorAvailability | None) -> Act
     """
     if answer is not None:
         return answer
-    problem = ActorProblem.LOST if host.state is HostPresence.LOST else ActorProblem.AWAY
-    return ActorAvailability(trouble=problem, reason=f"{host.name} is {_describe_silent_host(host)}")
+    problem = ActorProblem.LOST if host.state is HostConnectionState.LOST else ActorProblem.AWAY
+    return ActorAvailability(trouble=problem, reason=f"{host.name} is {_describe_unresponsive_host(host)}")
 
 
 def find_actor_on_any_host(
@@ -100,13 +100,13 @@ def find_actor_on_any_host(
     silent = [host for host in hosts if host.name not in answers]
     if not silent:
         return "", ActorAvailability(trouble=ActorProblem.UNKNOWN, reason=f"there is no actor {name} on any host")
-    silence = "; ".join(f"{host.name} is {_describe_silent_host(host)}" for host in silent)
+    silence = "; ".join(f"{host.name} is {_describe_unresponsive_host(host)}" for host in silent)
     reason = f"no host that answers has an actor {name}; {silence}"
-    are_lost = all(host.state is HostPresence.LOST for host in silent)
+    are_lost = all(host.state is HostConnectionState.LOST for host in silent)
     return "", ActorAvailability(trouble=ActorProblem.LOST if are_lost else ActorProblem.AWAY, reason=reason)
 
 
-def _describe_silent_host(host: KnownHost) -> str:
-    if host.state is HostPresence.JOINED:
+def _describe_unresponsive_host(host: KnownHost) -> str:
+    if host.state is HostConnectionState.JOINED:
         return f"there, and does not answer{f' ({host.reason})' if host.reason else ''}"
     return f"{host.state.value}: {host.reason}"

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 
-from quaestor_actors.core.agent.launch import compute_fingerprints
+from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.agent.state import MembersReconfigured
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Floating, Slot
@@ -20,12 +20,12 @@ def list_placeable_agents(spec: ClusterSpec) -> tuple[Floating, ...]:
     return tuple(agent.floating for agent in spec.agents if agent.floating is not None and not agent.step_digest)
 
 
-def apply_grant(spec: ClusterSpec, slots: Mapping[Slot, int]) -> ClusterSpec:
+def with_granted_members(spec: ClusterSpec, slots: Mapping[Slot, int]) -> ClusterSpec:
     """Return the specification with the floating members that may run here, and their fencing tokens."""
-    return replace(spec, agents=tuple(_apply_grant_to_agent(agent, slots) for agent in spec.agents))
+    return replace(spec, agents=tuple(_with_granted_agent_members(agent, slots) for agent in spec.agents))
 
 
-def _apply_grant_to_agent(agent: AgentSpec, slots: Mapping[Slot, int]) -> AgentSpec:
+def _with_granted_agent_members(agent: AgentSpec, slots: Mapping[Slot, int]) -> AgentSpec:
     if agent.floating is None or agent.step_digest:
         return agent
     mine = sorted(slot for slot in slots if slot.agent == agent.agent_type and slot.number <= agent.process_count)
@@ -35,13 +35,13 @@ def _apply_grant_to_agent(agent: AgentSpec, slots: Mapping[Slot, int]) -> AgentS
 def build_reconfigured_event(agent: AgentSpec) -> MembersReconfigured:
     """Return the event that gives an agent a new specification without a trial."""
     ports = {name: agent.ports[number - 1] for name, number in agent.members.items()} if agent.ports else {}
-    event = MembersReconfigured(configured_fingerprints=compute_fingerprints(agent), ports=ports)
+    event = MembersReconfigured(configured_fingerprints=compute_launch_fingerprints(agent), ports=ports)
     if agent.floating is None or agent.step_digest:
         return event
     return replace(event, added_reason="placed on this host", removed_reason="no longer placed on this host")
 
 
-def parse_slots(members: Iterable[str], agents: AbstractSet[str]) -> frozenset[Slot]:
+def parse_floating_member_names(members: Iterable[str], agents: AbstractSet[str]) -> frozenset[Slot]:
     """Parse member names into `Slot` objects, leaving out the members of agents other than `agents`."""
     named = map(MemberName.parse, members)
     return frozenset(Slot(name.agent, name.number) for name in named if name.agent in agents)

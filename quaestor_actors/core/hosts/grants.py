@@ -26,7 +26,7 @@ class LeaseTerm:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Grant:
+class FloatingMemberGrant:
     """The message that tells the agents exactly which floating members may run on this host.
 
     The agents stop all others in order.
@@ -35,9 +35,9 @@ class Grant:
     """
 
     number: int
-    tokens_by_slot: Mapping[Slot, int]
+    token_by_member: Mapping[Slot, int]
     """The fencing token of each member that may run here."""
-    digests: Mapping[int, str] = field(default_factory=dict)
+    step_digest_by_token: Mapping[int, str] = field(default_factory=dict)
     """The specification digest of each claimed one-off step, by the fencing token of its claim.
 
     It is empty while the content of etcd is unknown.
@@ -60,7 +60,7 @@ class JobRecordsStored:
     records: Mapping[Slot, JobRecord]
 
 
-class StepOutcome(StrEnum):
+class StepRunOutcome(StrEnum):
     """How a run of a floating one-off step has turned out."""
 
     RUNNING = "running"
@@ -71,7 +71,7 @@ class StepOutcome(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StepRequest:
+class StepRunRequest:
     """A host's request for a successful run of a floating one-off step, on whichever host."""
 
     number: int
@@ -83,31 +83,31 @@ class StepRequest:
 
     If it is set, only a success after the runs with that digest counts.
     """
-    is_forced: bool = False
+    is_rerun_forced: bool = False
     """Whether an operator wants another run, so that no earlier success counts."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StepResult:
+class StepRunResult:
     """The result of a one-off step's run on this host, with the run's fencing token."""
 
     token: int
-    outcome: StepOutcome
+    outcome: StepRunOutcome
     error: str = ""
     """Why the run has failed, with its output."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StepNeeds:
+class OneOffStepNeeds:
     """This host's floating one-off steps, with their pending requests and their results."""
 
-    slots: frozenset[Slot] = frozenset()
+    configured_steps: frozenset[Slot] = frozenset()
     """All floating one-off steps in this host's configuration.
 
     They never run here because of a placement.
     """
-    requests: Mapping[Slot, StepRequest] = field(default_factory=dict)
-    results: Mapping[Slot, StepResult] = field(default_factory=dict)
+    requests: Mapping[Slot, StepRunRequest] = field(default_factory=dict)
+    results: Mapping[Slot, StepRunResult] = field(default_factory=dict)
     """The last result of each one-off step on this host, which should be written to etcd."""
 
 
@@ -116,7 +116,7 @@ class StepAnswer:
     """The answer to a request for a one-off step's run, derived from the step's record in etcd."""
 
     request_number: int
-    outcome: StepOutcome
+    outcome: StepRunOutcome
     """The outcome of the run, which is `running` while there is no result yet."""
     host: str
     """The host on which the step runs or has run, or "" if there is none."""
@@ -124,7 +124,7 @@ class StepAnswer:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StepPermit:
+class StepClaimStatus:
     """The coordinator's message to a one-off step's supervisor: may it run here, or is there a result."""
 
     token: int | None = None
@@ -135,22 +135,22 @@ class StepPermit:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StepsAnswered:
+class StepAnswersReceived:
     """The message with the answers to all of this host's requests for one-off step runs."""
 
     answers: Mapping[Slot, StepAnswer]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RunningSlotsChanged:
+class RunningMembersChanged:
     """The floating members with a process on this host have changed."""
 
-    running_slots: frozenset[Slot]
+    running_members: frozenset[Slot]
     applied_grant: int
-    """The number of the last `Grant` of floating members that all agents of this host have applied."""
-    records: Mapping[Slot, JobRecord] = field(default_factory=dict)
+    """The number of the last `FloatingMemberGrant` of floating members that all agents of this host have applied."""
+    job_records: Mapping[Slot, JobRecord] = field(default_factory=dict)
     """The records of this host's floating jobs, as they should be written to etcd."""
-    steps: StepNeeds = field(default_factory=StepNeeds)
+    steps: OneOffStepNeeds = field(default_factory=OneOffStepNeeds)
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,12 +19,12 @@ class MultiHostRequest:
     answers: Mapping[str, Any] = field(default_factory=lambda: MappingProxyType({}))
     """The answers so far, by host."""
 
-    def is_over(self, now: float) -> bool:
+    def is_finished(self, now: float) -> bool:
         """Return whether all hosts have answered, or the deadline has passed."""
         return not self.awaited_hosts or now >= self.deadline
 
 
-def begin_request(hosts: Iterable[str], *, now: float, timeout_s: float) -> MultiHostRequest:
+def begin_multi_host_request(hosts: Iterable[str], *, now: float, timeout_s: float) -> MultiHostRequest:
     """Return a request to these hosts, which must answer within `timeout_s` seconds."""
     return MultiHostRequest(awaited_hosts=frozenset(hosts), deadline=now + timeout_s)
 
@@ -37,6 +37,6 @@ def add_answer(inquiry: MultiHostRequest, host: str, answer: Any) -> MultiHostRe
     return replace(inquiry, awaited_hosts=inquiry.awaited_hosts - {host}, answers=answers)
 
 
-def drop_host(inquiry: MultiHostRequest, host: str) -> MultiHostRequest:
+def stop_waiting_for_host(inquiry: MultiHostRequest, host: str) -> MultiHostRequest:
     """Stop waiting for a host that is lost."""
     return replace(inquiry, awaited_hosts=inquiry.awaited_hosts - {host})

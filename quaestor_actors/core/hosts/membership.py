@@ -8,7 +8,7 @@ from types import MappingProxyType
 from typing import Any, TypeAlias
 
 from quaestor_actors.core import wire_message
-from quaestor_actors.core.states import HostPresence
+from quaestor_actors.core.states import HostConnectionState
 
 Capabilities: TypeAlias = dict[str, Any]
 """The capabilities of an actor system, by name.
@@ -16,29 +16,29 @@ Capabilities: TypeAlias = dict[str, Any]
 They are no JSON, and no `TypedDict` fits: Thespian adds its own, and pickles values of any type, such as addresses.
 """
 
-HOST_CAPABILITY = "Quaestor Host"
+HOST_NAME_CAPABILITY = "Quaestor Host"
 """The Thespian capability that holds the name of an actor system's host."""
 
-ROOT_CAPABILITY = "Quaestor Root"
+ROOT_ADDRESS_CAPABILITY = "Quaestor Root"
 """The Thespian capability that holds the address of a host's root actor, once the root works."""
 
-FAREWELL_CAPABILITY = "Quaestor Farewell"
+CLEAN_SHUTDOWN_CAPABILITY = "Quaestor Farewell"
 """The Thespian capability by which a host announces that it shuts down in an orderly way.
 
 The host sends it with its last greeting.
 """
 
-LEFT_REASON = "it has left"
+HOST_LEFT_REASON = "it has left"
 """The reason that is reported for a host that has shut down in an orderly way."""
 
-REFUSAL_CAPABILITY = "Quaestor Refusal"
+CONNECTION_REFUSED_CAPABILITY = "Quaestor Refusal"
 """The pseudo-capability that says whether an absent host closes our connections without an answer."""
 
-_REFUSAL_REASON = (
+_CONNECTION_REFUSED_REASON = (
     "it closes this host's connections without an answer, as it does for another cookie, and for an address that its "
     "`hosts` and `allowedNetworks` lack; its system.log says which"
 )
-_SILENCE_REASONS = {HostPresence.AWAITED: "not heard yet", HostPresence.LOST: "not heard any more"}
+_REASON_BY_ABSENT_STATE = {HostConnectionState.AWAITED: "not heard yet", HostConnectionState.LOST: "not heard any more"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,7 +48,7 @@ class KnownHost:
     name: str
     admin_address: str
     """The `host:port` of the host's actor system, as configured."""
-    state: HostPresence
+    state: HostConnectionState
     since: float
     """When the host entered its state, in seconds of the caller's monotonic clock."""
     reason: str = ""
@@ -70,7 +70,7 @@ class HostMembership:
         return {
             host.name: host.root_address
             for host in self.hosts.values()
-            if host.state is HostPresence.JOINED and host.root_address is not None
+            if host.state is HostConnectionState.JOINED and host.root_address is not None
         }
 
     def find_by_address(self, admin_address: str) -> KnownHost | None:
@@ -90,16 +90,16 @@ def create_membership(admin_addresses: Mapping[str, str], *, own: str, now: floa
         name: KnownHost(
             name=name,
             admin_address=admin_address,
-            state=HostPresence.HERE if name == own else HostPresence.AWAITED,
+            state=HostConnectionState.HERE if name == own else HostConnectionState.AWAITED,
             since=now,
-            reason="" if name == own else _SILENCE_REASONS[HostPresence.AWAITED],
+            reason="" if name == own else _REASON_BY_ABSENT_STATE[HostConnectionState.AWAITED],
         )
         for name, admin_address in admin_addresses.items()
     }
     return HostMembership(hosts=MappingProxyType(hosts))
 
 
-def record_greeting(
+def record_host_online(
     membership: HostMembership, admin_address: str, capabilities: Capabilities, now: float
 ) -> tuple[HostMembership, KnownHost | None]:
     """Record that another host's actor system has announced itself, and so is online.
@@ -114,18 +114,20 @@ def record_greeting(
         The hosts, and this one if it was not there before; else None.
     """
     before = membership.find_by_address(admin_address)
-    if before is None or before.state is HostPresence.HERE:
+    if before is None or before.state is HostConnectionState.HERE:
         return membership, None
-    was_there = before.state is HostPresence.JOINED
-    version_error = wire_message.explain_version_mismatch(capabilities.get(wire_message.PROTOCOL_CAPABILITY))
+    was_there = before.state is HostConnectionState.JOINED
+    version_error = wire_message.explain_protocol_mismatch(capabilities.get(wire_message.PROTOCOL_VERSIONS_CAPABILITY))
     after = replace(
         before,
-        state=HostPresence.JOINED,
+        state=HostConnectionState.JOINED,
         since=before.since if was_there else now,
         reason=version_error or _describe_name_mismatch(before, capabilities),
         # A host with an incompatible version would not understand a request.
-        root_address=None if version_error else capabilities.get(ROOT_CAPABILITY),
-        newest_wire_version=wire_message.find_newest_version(capabilities.get(wire_message.PROTOCOL_CAPABILITY)),
+        root_address=None if version_error else capabilities.get(ROOT_ADDRESS_CAPABILITY),
+        newest_wire_version=wire_message.find_newest_protocol_version(
+            capabilities.get(wire_message.PROTOCOL_VERSIONS_CAPABILITY)
+        ),
     )
     return _with_host(membership, after), None if was_there else after
 
@@ -145,20 +147,27 @@ def record_host_loss(
         The hosts, and this one if it was there before, or its reason has changed; else None.
     """
     before = membership.find_by_address(admin_address)
-    if before is not None and before.state in _SILENCE_REASONS and REFUSAL_CAPABILITY in capabilities:
+    if before is not None and before.state in _REASON_BY_ABSENT_STATE and CONNECTION_REFUSED_CAPABILITY in capabilities:
         after = replace(
-            before, reason=_REFUSAL_REASON if capabilities[REFUSAL_CAPABILITY] else _SILENCE_REASONS[before.state]
+            before,
+            reason=_CONNECTION_REFUSED_REASON
+            if capabilities[CONNECTION_REFUSED_CAPABILITY]
+            else _REASON_BY_ABSENT_STATE[before.state],
         )
         return _with_host(membership, after), None if after == before else after
-    if before is None or before.state is not HostPresence.JOINED:
+    if before is None or before.state is not HostConnectionState.JOINED:
         return membership, None
-    reason = LEFT_REASON if FAREWELL_CAPABILITY in capabilities else _SILENCE_REASONS[HostPresence.LOST]
-    after = replace(before, state=HostPresence.LOST, since=now, reason=reason, root_address=None)
+    reason = (
+        HOST_LEFT_REASON
+        if CLEAN_SHUTDOWN_CAPABILITY in capabilities
+        else _REASON_BY_ABSENT_STATE[HostConnectionState.LOST]
+    )
+    after = replace(before, state=HostConnectionState.LOST, since=now, reason=reason, root_address=None)
     return _with_host(membership, after), after
 
 
 def _describe_name_mismatch(host: KnownHost, capabilities: Capabilities) -> str:
-    name = capabilities.get(HOST_CAPABILITY, host.name)
+    name = capabilities.get(HOST_NAME_CAPABILITY, host.name)
     return "" if name == host.name else f"it calls itself {name}: the configurations of the hosts differ"
 
 

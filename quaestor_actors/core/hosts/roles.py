@@ -18,7 +18,7 @@ from quaestor_actors.core.store import MAX_OPERATIONS, Condition, Delete, HasLea
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RoleKeys:
+class PlacementPlanner:
     """The planner of one host's etcd writes for its presence, the coordinator role and placements.
 
     It has the cluster's keys as that host knows them, and that host's configuration.
@@ -42,26 +42,33 @@ class RoleKeys:
         found = (cluster_keys.parse_host_key(self.cluster, key) for key in self.entries)
         return frozenset(host for host in found if host is not None)
 
-    def is_unlisted(self, host: str) -> bool:
+    def is_host_not_in_agreement(self, host: str) -> bool:
         """Return whether the cluster has an agreement that does not include a host."""
         listed = self.agreement.hosts
         return bool(listed) and host not in listed
 
-    def list_disputed_members(self) -> list[Slot]:
+    def list_members_removed_by_others(self) -> list[Slot]:
         """Return the floating members that this host configures, but that the agreement has removed."""
         agreement = self.agreement
-        record = agreement.records.get(self.host)
-        return [] if record is None else sorted(each for each in record.declaration.slots if agreement.is_removed(each))
+        record = agreement.record_by_host.get(self.host)
+        return (
+            []
+            if record is None
+            else sorted(each for each in record.declaration.floating_members if agreement.is_member_removed(each))
+        )
 
-    def is_served_elsewhere(self, step: Slot) -> bool:
+    def is_step_a_member_elsewhere(self, step: Slot) -> bool:
         """Return whether a one-off step of this host runs as an ordinary floating member on another host."""
         agreement, claim = self.agreement, self.entries.get(cluster_keys.build_claim_key(self.cluster, step))
-        own, holder = agreement.records.get(self.host), agreement.records.get(claim.value) if claim else None
-        if own is None or holder is None or step in own.dropped_slots:
+        own, holder = (
+            agreement.record_by_host.get(self.host),
+            agreement.record_by_host.get(claim.value) if claim else None,
+        )
+        if own is None or holder is None or step in own.removed_members:
             return False
-        return agreement.has_member(step) and step in holder.declaration.slots
+        return agreement.has_member(step) and step in holder.declaration.floating_members
 
-    def plan_announcement(self, lease: int) -> ConditionalWrite | None:
+    def plan_host_registration(self, lease: int) -> ConditionalWrite | None:
         """Return the etcd write that publishes this host's configuration and presence, or None.
 
         The presence is published only if the agreement lists the host.
@@ -83,9 +90,11 @@ class RoleKeys:
             operations.append(Put(key=key, value=self.host, lease=lease))
         if after is not before:
             operations.append(Put(key=shared, value=format_agreement(after)))
-        return (operations, self._require_unchanged(*(each.key for each in operations))) if operations else None
+        return (
+            (operations, self._build_unchanged_conditions(*(each.key for each in operations))) if operations else None
+        )
 
-    def plan_withdrawal(self, lease: int) -> ConditionalWrite | None:
+    def plan_host_deregistration(self, lease: int) -> ConditionalWrite | None:
         """Return the etcd write that deletes this host's presence and coordinator keys, or None.
 
         Other hosts then take over its members and the coordination.
@@ -96,7 +105,7 @@ class RoleKeys:
             return None
         return [Delete(key=key) for key in mine], [HasLease(key=key, lease=lease) for key in mine]
 
-    def plan_coordination(self, lease: int) -> ConditionalWrite | None:
+    def plan_coordinator_writes(self, lease: int) -> ConditionalWrite | None:
         """Return the etcd write that makes this host the coordinator, or that places members if it is.
 
         The host does not become the coordinator while a listed host is.
@@ -106,16 +115,16 @@ class RoleKeys:
             return None
         found = self.entries.get(key)
         # A host of version 0.2 does not withdraw by itself. All its changes depend on this key's lease.
-        if found is None or self.is_unlisted(found.value):
-            return [Put(key=key, value=self.host, lease=lease)], self._require_unchanged(key)
+        if found is None or self.is_host_not_in_agreement(found.value):
+            return [Put(key=key, value=self.host, lease=lease)], self._build_unchanged_conditions(key)
         if found.lease != lease:
             return None
         # There are two conditions more than operations.
-        operations = [*self._plan_placements(), *self._plan_removals()][: MAX_OPERATIONS - 2]
+        operations = [*self._plan_placements(), *self._plan_removed_member_cleanup()][: MAX_OPERATIONS - 2]
         if not operations:
             return None
         # An earlier change of ours that timed out may still take effect after this one was decided on.
-        unchanged = self._require_unchanged(
+        unchanged = self._build_unchanged_conditions(
             cluster_keys.build_agreement_key(self.cluster), *(each.key for each in operations)
         )
         return operations, [HasLease(key=key, lease=lease), *unchanged]
@@ -124,33 +133,33 @@ class RoleKeys:
         agreement, places = self.agreement, self._read_placements()
         hosts = self.online_hosts & agreement.hosts
         agents = list_floating_agents(agreement, self.floating_agents, places)
-        declared = {host: each.slots for host, each in agreement.declarations.items() if host in hosts}
+        declared = {host: each.floating_members for host, each in agreement.declarations.items() if host in hosts}
         having = {
             slot: {host for host, slots in declared.items() if slot in slots} or hosts - declared.keys()
             for agent in agents
             for slot in agent.slots
         }
-        kept = {slot: None if self._is_dropped(slot, host) else host for slot, host in places.items()}
+        kept = {slot: None if self._is_removed_on_host(slot, host) else host for slot, host in places.items()}
         order = dict.fromkeys((*self.hosts, *sorted(hosts)))
         return [
-            Put(key=cluster_keys.build_slot_key(self.cluster, slot), value=host)
+            Put(key=cluster_keys.build_placement_key(self.cluster, slot), value=host)
             for slot, host in sorted(place_members(agents, hosts, order, kept, having).items())
             if places.get(slot) != host
         ]
 
-    def _is_dropped(self, slot: Slot, host: str) -> bool:
-        record = self.agreement.records.get(host)
+    def _is_removed_on_host(self, slot: Slot, host: str) -> bool:
+        record = self.agreement.record_by_host.get(host)
         # A host on which the member has become a one-off step takes the place on purpose.
-        is_step = cluster_keys.build_step_key(self.cluster, slot) in self.entries
-        return record is not None and slot in record.dropped_slots and not is_step
+        is_step = cluster_keys.build_one_off_step_key(self.cluster, slot) in self.entries
+        return record is not None and slot in record.removed_members and not is_step
 
-    def _plan_removals(self) -> list[Operation]:
+    def _plan_removed_member_cleanup(self) -> list[Operation]:
         """Return the etcd deletions of the placements and job records of removed floating members.
 
         A job's record is deleted as soon as no listed host has the job.
         """
         agreement, places = self.agreement, self._read_placements()
-        declared = {slot for each in agreement.declarations.values() for slot in each.slots}
+        declared = {slot for each in agreement.declarations.values() for slot in each.floating_members}
         jobs = {
             slot for key in self.entries if (slot := cluster_keys.parse_job_record_key(self.cluster, key))
         } - declared
@@ -160,9 +169,13 @@ class RoleKeys:
             *(
                 cluster_keys.build_job_record_key(self.cluster, slot)
                 for slot in sorted(jobs)
-                if agreement.is_removed(slot)
+                if agreement.is_member_removed(slot)
             ),
-            *(cluster_keys.build_slot_key(self.cluster, slot) for slot in places if agreement.is_removed(slot)),
+            *(
+                cluster_keys.build_placement_key(self.cluster, slot)
+                for slot in places
+                if agreement.is_member_removed(slot)
+            ),
         ]
         return [Delete(key=key) for key in keys]
 
@@ -170,8 +183,8 @@ class RoleKeys:
         return {
             slot: each.value
             for key, each in self.entries.items()
-            if (slot := cluster_keys.parse_slot_key(self.cluster, key))
+            if (slot := cluster_keys.parse_placement_key(self.cluster, key))
         }
 
-    def _require_unchanged(self, *keys: str) -> list[Condition]:
-        return [cluster_keys.require_unchanged(self.entries, key) for key in keys]
+    def _build_unchanged_conditions(self, *keys: str) -> list[Condition]:
+        return [cluster_keys.build_unchanged_condition(self.entries, key) for key in keys]

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
-from quaestor_actors.core.hosts.selector import ALL_SELECTORS, match_spelling
+from quaestor_actors.core.hosts.selector import ALL_SELECTORS, match_name_ignoring_case
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostRolloutPlan:
     """The hosts to which a configuration is rolled out, and the requested hosts that cannot get it."""
 
-    order: tuple[str, ...] = ()
+    ordered_hosts: tuple[str, ...] = ()
     """The hosts that get the configuration, in order."""
     skipped_hosts: tuple[str, ...] = ()
     """The hosts that `all` includes, but that cannot be reached."""
@@ -33,15 +33,15 @@ def plan_host_rollout(requested_hosts: Iterable[str], hosts: Mapping[str, bool],
         hosts: all hosts in the order of the configuration, and whether each can be reached.
         own: the host on which the operator works.
     """
-    names = list(dict.fromkeys(match_spelling(name, hosts) for name in requested_hosts))
+    names = list(dict.fromkeys(match_name_ignoring_case(name, hosts) for name in requested_hosts))
     if any(name not in hosts and name.lower() in ALL_SELECTORS for name in names):
         everyone = sorted(hosts, key=lambda name: name != own)
         return HostRolloutPlan(
-            order=tuple(name for name in everyone if hosts[name]),
+            ordered_hosts=tuple(name for name in everyone if hosts[name]),
             skipped_hosts=tuple(name for name in everyone if not hosts[name]),
         )
     return HostRolloutPlan(
-        order=tuple(name for name in names if hosts.get(name)),
+        ordered_hosts=tuple(name for name in names if hosts.get(name)),
         unreachable_hosts=tuple(name for name in names if hosts.get(name) is False),
         unknown_hosts=tuple(name for name in names if name not in hosts),
     )

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 from quaestor_actors.core.member_name import MemberName
 
-ALL_HOSTS = "*"
+ALL_HOSTS_SELECTOR = "*"
 ALL_SELECTORS = frozenset({"*", "all"})
 """Selectors that name every member, unless an agent has that name."""
 
@@ -32,7 +32,7 @@ class MemberSelection:
     """Selectors that name no member."""
 
 
-def match_spelling(name: str, known: Iterable[str]) -> str:
+def match_name_ignoring_case(name: str, known: Iterable[str]) -> str:
     """Return the known name that matches `name` ignoring case, or `name` if there is no unique match."""
     names = dict.fromkeys(known)
     alike = [] if name in names else [each for each in names if each.lower() == name.lower()]
@@ -45,7 +45,11 @@ def expand_selectors(selectors: Iterable[str], agents: Iterable[str]) -> list[st
     found: dict[str, None] = {}
     for selector in selectors:
         agent, suffix = MemberName.parse(selector)
-        name = str(MemberName(match_spelling(agent, known), suffix)) if agent else match_spelling(selector, known)
+        name = (
+            str(MemberName(match_name_ignoring_case(agent, known), suffix))
+            if agent
+            else match_name_ignoring_case(selector, known)
+        )
         found.update(dict.fromkeys(known if name.lower() in ALL_SELECTORS and name not in known else [name]))
     return list(found)
 
@@ -99,7 +103,7 @@ def split_selector(text: str, hosts: Iterable[str]) -> tuple[str, str | None]:
     name, at, host = text.rpartition("@")
     if not at or known == [""]:
         return text, None
-    if host == ALL_HOSTS:
+    if host == ALL_HOSTS_SELECTOR:
         return name, None
     return name, next((each for each in known if each.lower() == host.lower()), host)
 
@@ -107,7 +111,7 @@ def split_selector(text: str, hosts: Iterable[str]) -> tuple[str, str | None]:
 def build_member_sort_key(member: str) -> tuple[str, int]:
     """Return the key by which members are sorted: `Worker/2` comes before `Worker/10`."""
     name = MemberName.parse(member)
-    return name.agent, name.number if name.suffix else 0
+    return name.agent, name.number if name.number_text else 0
 
 
 def qualify_with_host(name: str, host: str) -> str:

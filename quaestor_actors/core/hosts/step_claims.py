@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from quaestor_actors.core.hosts import cluster_keys, step_record
-from quaestor_actors.core.hosts.grants import StepAnswer, StepNeeds, StepOutcome, StepRequest
+from quaestor_actors.core.hosts.grants import OneOffStepNeeds, StepAnswer, StepRunOutcome, StepRunRequest
 from quaestor_actors.core.hosts.step_record import StepRuns
 from quaestor_actors.core.spec import Slot
 from quaestor_actors.core.store import Condition, KeyValue, Operation, Put
@@ -24,102 +24,108 @@ SeenStepRequests = Mapping[Slot, tuple[int, int]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StepKeys:
+class OneOffStepClaims:
     """One host's view of the claims and run records of the floating one-off steps in etcd."""
 
     entries: Mapping[str, KeyValue]
     cluster: str
     host: str
 
-    def record_requests(self, needs: StepNeeds, seen_requests: SeenStepRequests) -> SeenStepRequests:
+    def record_new_run_requests(self, needs: OneOffStepNeeds, seen_requests: SeenStepRequests) -> SeenStepRequests:
         """Return the last run that had ended when each pending step request was first seen."""
         recorded = {}
         for slot, request in needs.requests.items():
             is_new = slot not in seen_requests or seen_requests[slot][0] != request.number
-            if is_new and (runs := self._find_runs(slot)) is not None:
-                recorded[slot] = request.number, step_record.find_last_ended(runs)
+            if is_new and (runs := self._try_read_runs(slot)) is not None:
+                recorded[slot] = request.number, step_record.find_last_ended_run_number(runs)
             elif not is_new:
                 recorded[slot] = seen_requests[slot]
         return recorded
 
-    def answer_request(self, slot: Slot, request: StepRequest, seen_requests: SeenStepRequests) -> StepAnswer:
+    def answer_request(self, slot: Slot, request: StepRunRequest, seen_requests: SeenStepRequests) -> StepAnswer:
         """Return the result of the requested one-off step, or the host whose run must be awaited."""
         try:
             runs = self._read_runs(slot)
         except ValueError as error:
-            key = cluster_keys.build_step_key(self.cluster, slot)
+            key = cluster_keys.build_one_off_step_key(self.cluster, slot)
             text = f"the key {key} in etcd cannot be read: {error}; delete it to run the step again"
-            return StepAnswer(request_number=request.number, outcome=StepOutcome.FAILED, host="", error=text)
+            return StepAnswer(request_number=request.number, outcome=StepRunOutcome.FAILED, host="", error=text)
         claim = self.entries.get(cluster_keys.build_claim_key(self.cluster, slot))
         waiting = StepAnswer(
-            request_number=request.number, outcome=StepOutcome.RUNNING, host=claim.value if claim else ""
+            request_number=request.number, outcome=StepRunOutcome.RUNNING, host=claim.value if claim else ""
         )
         return (
-            step_record.answer_request(runs, request, last_ended_run=seen_requests[slot][1], host=self.host) or waiting
+            step_record.find_result_for_request(runs, request, last_ended_run=seen_requests[slot][1], host=self.host)
+            or waiting
         )
 
-    def find_digest(self, slot: Slot, token: int) -> str | None:
+    def find_running_step_digest(self, slot: Slot, token: int) -> str | None:
         """Return the specification digest of this host's unfinished run under a fencing token, or None.
 
         A run is unfinished until its result is in etcd.
         """
-        record = self.entries.get(cluster_keys.build_step_key(self.cluster, slot))
-        if record is None or self._to_token(record.mod_revision) != token:
+        record = self.entries.get(cluster_keys.build_one_off_step_key(self.cluster, slot))
+        if record is None or self._to_fencing_token(record.mod_revision) != token:
             return None
-        run = step_record.find_running(self._find_runs(slot) or ())
+        run = step_record.find_unfinished_run(self._try_read_runs(slot) or ())
         return run.digest if run is not None and run.host == self.host else None
 
-    def plan_result_write(self, needs: StepNeeds) -> ConditionalWrite | None:
+    def plan_result_write(self, needs: OneOffStepNeeds) -> ConditionalWrite | None:
         """Return the etcd write that stores a step's result from this host, unless another run has begun.
 
         A success counts even without the claim. A failure does not: the host kills a run whose claim it loses.
         """
         for slot, result in sorted(needs.results.items()):
             claim = self.entries.get(cluster_keys.build_claim_key(self.cluster, slot))
-            is_claimed = claim is not None and self._to_token(claim.create_revision) == result.token
-            counts = result.outcome is StepOutcome.SUCCEEDED or is_claimed
-            if counts and self.find_digest(slot, result.token) is not None:
-                key, runs = cluster_keys.build_step_key(self.cluster, slot), self._read_runs(slot)
+            is_claimed = claim is not None and self._to_fencing_token(claim.create_revision) == result.token
+            counts = result.outcome is StepRunOutcome.SUCCEEDED or is_claimed
+            if counts and self.find_running_step_digest(slot, result.token) is not None:
+                key, runs = cluster_keys.build_one_off_step_key(self.cluster, slot), self._read_runs(slot)
                 text = step_record.format_runs(step_record.end_run(runs, result))
-                return [Put(key=key, value=text)], self._require_unchanged(key)
+                return [Put(key=key, value=text)], self._build_unchanged_conditions(key)
         return None
 
-    def plan_claim(self, needs: StepNeeds, seen_requests: SeenStepRequests, lease: int) -> ConditionalWrite | None:
+    def plan_claim(
+        self, needs: OneOffStepNeeds, seen_requests: SeenStepRequests, lease: int
+    ) -> ConditionalWrite | None:
         """Return the etcd write that claims a one-off step that this host needs, unless it is running."""
         for slot, request in sorted(needs.requests.items()):
-            if self.answer_request(slot, request, seen_requests).outcome is not StepOutcome.RUNNING:
+            if self.answer_request(slot, request, seen_requests).outcome is not StepRunOutcome.RUNNING:
                 continue
             claim, record = (
                 cluster_keys.build_claim_key(self.cluster, slot),
-                cluster_keys.build_step_key(self.cluster, slot),
+                cluster_keys.build_one_off_step_key(self.cluster, slot),
             )
             if claim not in self.entries:
                 text = step_record.format_runs(step_record.begin_run(self._read_runs(slot), request.digest, self.host))
                 puts: list[Operation] = [Put(key=claim, value=self.host, lease=lease), Put(key=record, value=text)]
-                return puts, self._require_unchanged(claim, record)
-            if (change := self._plan_move_here(slot)) is not None:
+                return puts, self._build_unchanged_conditions(claim, record)
+            if (change := self._plan_placement_takeover(slot)) is not None:
                 return change
         return None
 
-    def _plan_move_here(self, slot: Slot) -> ConditionalWrite | None:
+    def _plan_placement_takeover(self, slot: Slot) -> ConditionalWrite | None:
         """Return the etcd write that moves a step's placement here from the host that holds its claim.
 
         On that host the step is still a plain floating agent, so the host would keep its claim.
         """
-        place, claim = cluster_keys.build_slot_key(self.cluster, slot), cluster_keys.build_claim_key(self.cluster, slot)
+        place, claim = (
+            cluster_keys.build_placement_key(self.cluster, slot),
+            cluster_keys.build_claim_key(self.cluster, slot),
+        )
         holder = self.entries[claim].value
         if place not in self.entries or self.entries[place].value != holder or holder == self.host:
             return None
-        return [Put(key=place, value=self.host)], self._require_unchanged(place, claim)
+        return [Put(key=place, value=self.host)], self._build_unchanged_conditions(place, claim)
 
-    def _to_token(self, revision: int) -> int:
+    def _to_fencing_token(self, revision: int) -> int:
         return cluster_keys.to_fencing_token(self.entries, self.cluster, revision)
 
     def _read_runs(self, slot: Slot) -> StepRuns:
-        record = self.entries.get(cluster_keys.build_step_key(self.cluster, slot))
+        record = self.entries.get(cluster_keys.build_one_off_step_key(self.cluster, slot))
         return () if record is None else step_record.parse_runs(record.value)
 
-    def _find_runs(self, slot: Slot) -> StepRuns | None:
+    def _try_read_runs(self, slot: Slot) -> StepRuns | None:
         """Return the stored runs of a one-off step, or None if its record cannot be read.
 
         `answer_request` reports an unreadable record.
@@ -129,5 +135,5 @@ class StepKeys:
         except ValueError:
             return None
 
-    def _require_unchanged(self, *keys: str) -> list[Condition]:
-        return [cluster_keys.require_unchanged(self.entries, key) for key in keys]
+    def _build_unchanged_conditions(self, *keys: str) -> list[Condition]:
+        return [cluster_keys.build_unchanged_condition(self.entries, key) for key in keys]

@@ -10,9 +10,9 @@ import json
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final, TypedDict
 
-from quaestor_actors.core.hosts.grants import StepAnswer, StepOutcome, StepRequest, StepResult
+from quaestor_actors.core.hosts.grants import StepAnswer, StepRunOutcome, StepRunRequest, StepRunResult
 
-VERSION: Final = 1
+RECORD_FORMAT_VERSION: Final = 1
 MAX_KEPT_SUCCESSES: Final = 100
 """The number of successful runs that a step's record keeps.
 
@@ -30,7 +30,7 @@ class StepRun:
     """The number of the run, counted across all hosts."""
     digest: str
     host: str
-    outcome: StepOutcome = StepOutcome.RUNNING
+    outcome: StepRunOutcome = StepRunOutcome.RUNNING
     """The outcome of the run. One that was lost with its host stays `running` until the next one begins."""
     error: str = ""
 
@@ -41,29 +41,31 @@ StepRuns = tuple[StepRun, ...]
 
 def begin_run(runs: StepRuns, digest: str, host: str) -> StepRuns:
     """Return a step's runs with a new run appended, and old runs that are no longer needed dropped."""
-    latest = {run.digest: run for run in runs if run.outcome is StepOutcome.SUCCEEDED}
-    successes = sorted(latest.values(), key=_get_number)[-MAX_KEPT_SUCCESSES:]
-    failures = [run for run in runs if run.outcome is StepOutcome.FAILED][-MAX_KEPT_FAILURES:]
+    latest = {run.digest: run for run in runs if run.outcome is StepRunOutcome.SUCCEEDED}
+    successes = sorted(latest.values(), key=_get_run_number)[-MAX_KEPT_SUCCESSES:]
+    failures = [run for run in runs if run.outcome is StepRunOutcome.FAILED][-MAX_KEPT_FAILURES:]
     new = StepRun(number=runs[-1].number + 1 if runs else 1, digest=digest, host=host)
-    return (*sorted((*successes, *failures), key=_get_number), new)
+    return (*sorted((*successes, *failures), key=_get_run_number), new)
 
 
-def end_run(runs: StepRuns, result: StepResult) -> StepRuns:
+def end_run(runs: StepRuns, result: StepRunResult) -> StepRuns:
     """Return a step's runs with the result recorded in the last run."""
     return (*runs[:-1], replace(runs[-1], outcome=result.outcome, error=result.error[:MAX_ERROR_LENGTH]))
 
 
-def find_running(runs: StepRuns) -> StepRun | None:
+def find_unfinished_run(runs: StepRuns) -> StepRun | None:
     """Return the run that has begun, and has no result."""
-    return runs[-1] if runs and runs[-1].outcome is StepOutcome.RUNNING else None
+    return runs[-1] if runs and runs[-1].outcome is StepRunOutcome.RUNNING else None
 
 
-def find_last_ended(runs: StepRuns) -> int:
+def find_last_ended_run_number(runs: StepRuns) -> int:
     """Return the number of the last run that has a result, or 0 if there is none."""
-    return max((run.number for run in runs if run.outcome is not StepOutcome.RUNNING), default=0)
+    return max((run.number for run in runs if run.outcome is not StepRunOutcome.RUNNING), default=0)
 
 
-def answer_request(runs: StepRuns, request: StepRequest, *, last_ended_run: int, host: str) -> StepAnswer | None:
+def find_result_for_request(
+    runs: StepRuns, request: StepRunRequest, *, last_ended_run: int, host: str
+) -> StepAnswer | None:
     """Return the recorded result that answers a host's request, or None if the step has yet to run.
 
     Args:
@@ -73,13 +75,13 @@ def answer_request(runs: StepRuns, request: StepRequest, *, last_ended_run: int,
             changes.
         host: the host that asks. It knows its own failures.
     """
-    successes = {run.digest: run for run in runs if run.outcome is StepOutcome.SUCCEEDED}
+    successes = {run.digest: run for run in runs if run.outcome is StepRunOutcome.SUCCEEDED}
     # A step that is changed back must run again: the run between may have undone its work.
     previous = successes.get(request.previous_digest) if request.previous_digest != request.digest else None
-    since = last_ended_run if request.is_forced else 0 if previous is None else previous.number
+    since = last_ended_run if request.is_rerun_forced else 0 if previous is None else previous.number
     found = successes.get(request.digest)
     if found is None or found.number <= since:
-        failures = (run for run in runs if run.outcome is StepOutcome.FAILED and run.number > last_ended_run)
+        failures = (run for run in runs if run.outcome is StepRunOutcome.FAILED and run.number > last_ended_run)
         found = next((run for run in failures if run.digest == request.digest and run.host != host), None)
     if found is None:
         return None
@@ -103,7 +105,7 @@ if TYPE_CHECKING:
 def format_runs(runs: StepRuns) -> str:
     """Return the runs of a one-off step as JSON."""
     document: _StepRecordJson = {
-        "version": VERSION,
+        "version": RECORD_FORMAT_VERSION,
         "runs": [
             {"number": run.number, "digest": run.digest, "host": run.host, "outcome": run.outcome, "error": run.error}
             for run in runs
@@ -120,14 +122,14 @@ def parse_runs(text: str) -> StepRuns:
     """
     try:
         document: _StepRecordJson = json.loads(text)
-        if document["version"] != VERSION:
+        if document["version"] != RECORD_FORMAT_VERSION:
             raise ValueError(f"it has version {document['version']}")
         return tuple(
             StepRun(
                 number=int(run["number"]),
                 digest=str(run["digest"]),
                 host=str(run["host"]),
-                outcome=StepOutcome(run["outcome"]),
+                outcome=StepRunOutcome(run["outcome"]),
                 error=str(run["error"]),
             )
             for run in document["runs"]
@@ -136,5 +138,5 @@ def parse_runs(text: str) -> StepRuns:
         raise ValueError(f"it is no record of a step ({error!r})") from error
 
 
-def _get_number(run: StepRun) -> int:
+def _get_run_number(run: StepRun) -> int:
     return run.number

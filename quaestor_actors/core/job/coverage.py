@@ -9,17 +9,17 @@ from __future__ import annotations
 
 from typing import Final
 
-Periods = tuple[tuple[float, float], ...]
+HandledPeriods = tuple[tuple[float, float], ...]
 """The start and end of each period in which a job's scheduled times were handled.
 
 Times are seconds since the epoch. The period that was extended last comes last.
 """
 
-CLOCK_LEAP_S: Final = 24 * 3600.0
-_MAX_PERIODS: Final = 8
+CLOCK_LEAP_THRESHOLD_S: Final = 24 * 3600.0
+_MAX_HANDLED_PERIODS: Final = 8
 
 
-def find_covered_until(periods: Periods, now: float) -> float | None:
+def find_end_of_handled_period(periods: HandledPeriods, now: float) -> float | None:
     """Return the time up to which a job's scheduled times have been handled, or None if it is unknown.
 
     If the clock was set back, that time is in the future.
@@ -27,7 +27,7 @@ def find_covered_until(periods: Periods, now: float) -> float | None:
     return max((end for start, end in periods if start <= now), default=None)
 
 
-def extend_coverage(periods: Periods, now: float, *, first_open: float | None = None) -> Periods:
+def extend_handled_periods(periods: HandledPeriods, now: float, *, first_open: float | None = None) -> HandledPeriods:
     """Return the periods, extended so that all scheduled times until now count as handled.
 
     Args:
@@ -35,12 +35,12 @@ def extend_coverage(periods: Periods, now: float, *, first_open: float | None = 
         now: seconds since the epoch.
         first_open: the first time of the job that was open; None: there was none.
     """
-    until = find_covered_until(periods, now)
+    until = find_end_of_handled_period(periods, now)
     if until is None:
-        return (*periods, (now, now))[-_MAX_PERIODS:]
+        return (*periods, (now, now))[-_MAX_HANDLED_PERIODS:]
     if until >= now:
         return periods
-    if first_open is not None and now - first_open > CLOCK_LEAP_S:
-        return (*periods, (now - CLOCK_LEAP_S, now))[-_MAX_PERIODS:]
+    if first_open is not None and now - first_open > CLOCK_LEAP_THRESHOLD_S:
+        return (*periods, (now - CLOCK_LEAP_THRESHOLD_S, now))[-_MAX_HANDLED_PERIODS:]
     start = min(start for start, end in periods if end == until)
     return (*(each for each in periods if each != (start, until)), (start, now))

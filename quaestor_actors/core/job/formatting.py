@@ -46,7 +46,11 @@ def describe_idle_job(record: JobHistory, next_run: str) -> str:
     else:
         coming = f"next run at {next_run}" if next_run else "runs with `quaestor run-now`"
     # A failure matters until a run succeeds, whatever was skipped or stopped since.
-    last = record.verdict if record.verdict is not None and record.verdict.has_failed else None
+    last = (
+        record.last_conclusive_run
+        if record.last_conclusive_run is not None and record.last_conclusive_run.has_failed
+        else None
+    )
     if last is not None:
         return f"{summarize_run(last)}; {coming}"
     ended = [run for run in record.runs if run.outcome not in {JobRunOutcome.SKIPPED, JobRunOutcome.RUNNING}]

@@ -12,10 +12,10 @@ from dataclasses import dataclass, field, fields, replace
 from enum import StrEnum
 from typing import TYPE_CHECKING, Final, TypedDict, TypeVar, cast
 
-from quaestor_actors.core.job.coverage import Periods
+from quaestor_actors.core.job.coverage import HandledPeriods
 from quaestor_actors.core.wire_message import WireMessage
 
-VERSION: Final = 1
+RECORD_FORMAT_VERSION: Final = 1
 MAX_KEPT_RUNS: Final = 10
 """The number of recent runs that a job's history keeps, and that its status shows.
 
@@ -89,15 +89,15 @@ class JobHistory:
 
     schedule: str = ""
     """The cron expression and the time zone to which the handled periods apply."""
-    covered: Periods = ()
+    handled_periods: HandledPeriods = ()
     runs: tuple[JobRun, ...] = ()
     """The last runs, the oldest first."""
     due: DueRun | None = None
     paused: str = ""
     """The readable reason why the job is paused, or "" if it is not."""
-    verdict: JobRun | None = None
+    last_conclusive_run: JobRun | None = None
     """The last run that has succeeded or failed, or was missed."""
-    succeeded_at: float | None = None
+    last_success_at: float | None = None
     """When the last successful run ended."""
     totals: Mapping[str, int] = field(default_factory=dict)
     """The number of all runs, by their outcome."""
@@ -108,7 +108,7 @@ class JobHistory:
         return next((run for run in self.runs if run.outcome == JobRunOutcome.RUNNING), None)
 
 
-def restore_record(saved: JobHistory, current: JobHistory) -> JobHistory:
+def merge_restored_history(saved: JobHistory, current: JobHistory) -> JobHistory:
     """Return a job's history after a restore: the backup's runs and pause, plus any current run.
 
     The saved times do not count: those after the backup may have run, so none of them is missed, or runs again.
@@ -121,7 +121,9 @@ def restore_record(saved: JobHistory, current: JobHistory) -> JobHistory:
     ]
     if current_run is not None:
         runs.append(replace(current_run, number=max(current_run.number, runs[-1].number + 1 if runs else 1)))
-    return replace(saved, schedule=current.schedule, covered=current.covered, due=current.due, runs=tuple(runs))
+    return replace(
+        saved, schedule=current.schedule, handled_periods=current.handled_periods, due=current.due, runs=tuple(runs)
+    )
 
 
 if TYPE_CHECKING:
@@ -129,7 +131,7 @@ if TYPE_CHECKING:
     class _JobJson(TypedDict):
         version: int
         schedule: str
-        covered: Periods
+        covered: HandledPeriods
         runs: list[_JobRunJson]
         due: _DueRunJson | None
         paused: str
@@ -160,14 +162,14 @@ def format_job_record(record: JobHistory) -> str:
     """Return a job's history as JSON."""
     due = record.due
     document: _JobJson = {
-        "version": VERSION,
+        "version": RECORD_FORMAT_VERSION,
         "schedule": record.schedule,
-        "covered": record.covered,
+        "covered": record.handled_periods,
         "runs": [_serialize_run(run) for run in record.runs],
         "due": None if due is None else {"at": due.at, "reason": due.reason, "is_patient": due.is_patient},
         "paused": record.paused,
-        "verdict": None if record.verdict is None else _serialize_run(record.verdict),
-        "succeeded_at": record.succeeded_at,
+        "verdict": None if record.last_conclusive_run is None else _serialize_run(record.last_conclusive_run),
+        "succeeded_at": record.last_success_at,
         "totals": record.totals,
     }
     return json.dumps(document, separators=(",", ":"))
@@ -195,17 +197,17 @@ def parse_job_record(text: str) -> JobHistory:
     """
     try:
         document: _JobJson = json.loads(text)
-        if document["version"] != VERSION:
+        if document["version"] != RECORD_FORMAT_VERSION:
             raise ValueError(f"it has version {document['version']}")
         due, verdict, succeeded_at = document["due"], document["verdict"], document["succeeded_at"]
         return JobHistory(
             schedule=str(document["schedule"]),
-            covered=tuple((float(start), float(end)) for start, end in document["covered"]),
+            handled_periods=tuple((float(start), float(end)) for start, end in document["covered"]),
             runs=tuple(JobRun(**_select_known_fields(JobRun, run)) for run in document["runs"]),
             due=None if due is None else DueRun(**_select_known_fields(DueRun, due)),
             paused=str(document["paused"]),
-            verdict=None if verdict is None else JobRun(**_select_known_fields(JobRun, verdict)),
-            succeeded_at=None if succeeded_at is None else float(succeeded_at),
+            last_conclusive_run=None if verdict is None else JobRun(**_select_known_fields(JobRun, verdict)),
+            last_success_at=None if succeeded_at is None else float(succeeded_at),
             totals={str(outcome): int(count) for outcome, count in document["totals"].items()},
         )
     except (KeyError, TypeError, AttributeError) as error:

@@ -1,7 +1,7 @@
 """Decides when a job runs, and what the outcome of each run is.
 
-A job is an agent with one member. `core.agent.group` keeps that member like any other, but starts it only for `RunDue`.
-This state machine wraps the agent's state machine: it forwards events, and adds its own.
+A job is an agent with one member. `core.agent.group` keeps that member like any other, but starts it only for
+`JobRunDue`. This state machine wraps the agent's state machine: it forwards events, and adds its own.
 
 A run is in the record before its process starts. So a supervisor that dies in between loses that run, and no run
 happens twice. A floating job waits until the store has that record.
@@ -18,15 +18,15 @@ from quaestor_actors.core.agent import group as groups
 from quaestor_actors.core.agent.state import (
     AgentState,
     Event,
+    JobRunDue,
     MemberFactReported,
     ReplaceAll,
     RestartMember,
     RestartRolling,
-    RunDue,
 )
 from quaestor_actors.core.job import coverage
 from quaestor_actors.core.job.record import MAX_KEPT_RUNS, DueRun, JobHistory, JobRun, JobRunOutcome
-from quaestor_actors.core.job.schedule import find_next_time
+from quaestor_actors.core.job.schedule import find_next_scheduled_time
 from quaestor_actors.core.member.state import (
     LIVE_STATES,
     DrainRequested,
@@ -70,7 +70,7 @@ class JobDecisionInputs:
     """The current monotonic time, wall clock time and random number for one decision about a job."""
 
     monotonic: float
-    wall: float
+    wall_time: float
     """The wall clock time, in seconds since the epoch; this clock may be set."""
     random_draw: float
 
@@ -79,14 +79,14 @@ class JobDecisionInputs:
 class JobState:
     """A job on this host."""
 
-    record: JobHistory = field(default_factory=JobHistory)
-    stored_run: JobRun | None = None
+    history: JobHistory = field(default_factory=JobHistory)
+    run_stored_in_etcd: JobRun | None = None
     """The current run of a floating job as etcd has recorded it, or None if etcd has none."""
-    awaits_start: bool = False
+    is_awaiting_process_start: bool = False
     """Whether the job's current run is recorded in its history, but has no process yet."""
     started_at: float | None = None
     """The monotonic time at which the run's process started, or None if there is none or it was adopted."""
-    cached_next_time: tuple[float, float | None] | None = None
+    cached_next_run_time: tuple[float, float | None] | None = None
     """A cached pair of a moment and the job's next scheduled time after that moment.
 
     The cache avoids computing that time at each check.
@@ -95,7 +95,7 @@ class JobState:
     @property
     def next_run_at(self) -> float | None:
         """The job's next scheduled time, or None if there is none."""
-        return None if self.cached_next_time is None or self.record.paused else self.cached_next_time[1]
+        return None if self.cached_next_run_time is None or self.history.paused else self.cached_next_run_time[1]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,7 +106,7 @@ class JobTransition:
     """
 
     job: JobState
-    group: AgentState
+    agent_state: AgentState
     effects: tuple[Effect, ...]
     updated_runs: tuple[JobRun, ...]
     """The runs that have begun or ended in this decision."""
@@ -123,13 +123,16 @@ def decide_job(
     """
     decision = _JobDecision(job, group, now, rules)
     decision.handle_events(events)
-    if rules.member_id in decision.group.configured_fingerprints and decision.group.phase is not AgentPhase.STOPPING:
+    if (
+        rules.member_id in decision.agent_state.configured_fingerprints
+        and decision.agent_state.phase is not AgentPhase.STOPPING
+    ):
         decision.check_schedule()
         decision.stop_overdue_run()
         decision.start_due_run()
     return JobTransition(
         job=decision.job,
-        group=decision.group,
+        agent_state=decision.agent_state,
         effects=tuple(decision.effects),
         updated_runs=tuple(decision.updated_runs),
         next_check_at=_find_next_deadline(decision.job, now, rules),
@@ -140,7 +143,7 @@ def is_operator_command(event: Event) -> bool:
     """Return whether an event is a command for the job, which only `decide_job` may handle."""
     if isinstance(event, MemberFactReported):
         return isinstance(event.fact, StartRequested | StopRequested | DrainRequested)
-    return isinstance(event, RunDue | RestartMember | RestartRolling)
+    return isinstance(event, JobRunDue | RestartMember | RestartRolling)
 
 
 def _find_next_deadline(job: JobState, now: JobDecisionInputs, rules: JobRules) -> float | None:
@@ -148,10 +151,10 @@ def _find_next_deadline(job: JobState, now: JobDecisionInputs, rules: JobRules) 
 
     `now` must be that of the decision. With a later one, a deadline that has passed since would be lost.
     """
-    due, limit_s = job.record.due, rules.spec.max_run_s
-    waits_s = [] if job.next_run_at is None else [CLOCK_CHECK_INTERVAL_S, job.next_run_at - now.wall]
+    due, limit_s = job.history.due, rules.spec.max_run_s
+    waits_s = [] if job.next_run_at is None else [CLOCK_CHECK_INTERVAL_S, job.next_run_at - now.wall_time]
     if due is not None and due.at is not None and not due.is_patient:
-        waits_s.append(due.at + MAX_START_DELAY_S - now.wall)
+        waits_s.append(due.at + MAX_START_DELAY_S - now.wall_time)
     if job.started_at is not None and limit_s is not None:
         waits_s.append(job.started_at + limit_s - now.monotonic)
     return min((now.monotonic + wait_s for wait_s in waits_s if wait_s > 0), default=None)
@@ -168,37 +171,39 @@ class _JobDecision:
 
     def __init__(self, job: JobState, group: AgentState, now: JobDecisionInputs, rules: JobRules) -> None:
         self.job = job
-        self.group = group
+        self.agent_state = group
         self.effects: list[Effect] = []
         self.updated_runs: list[JobRun] = []
-        self._now = now
+        self._inputs = now
         self._rules = rules
 
     @property
-    def _record(self) -> JobHistory:
-        return self.job.record
+    def _history(self) -> JobHistory:
+        return self.job.history
 
-    @_record.setter
-    def _record(self, record: JobHistory) -> None:
-        self.job = replace(self.job, record=record)
+    @_history.setter
+    def _history(self, record: JobHistory) -> None:
+        self.job = replace(self.job, history=record)
 
     @property
     def _member(self) -> SupervisedMember | None:
-        return self.group.members.get(self._rules.member_id)
+        return self.agent_state.members.get(self._rules.member_id)
 
     @property
     def _has_live_process(self) -> bool:
         return self._member is not None and self._member.state in LIVE_STATES
 
-    def _forward_events(self, *events: Event) -> None:
-        now = self._now
-        self.group, effects = groups.decide_group(
-            self.group, events, now.monotonic, self._rules.member_rules, now.random_draw
+    def _forward_events_to_agent(self, *events: Event) -> None:
+        now = self._inputs
+        self.agent_state, effects = groups.apply_agent_events(
+            self.agent_state, events, now.monotonic, self._rules.member_rules, now.random_draw
         )
         self.effects += effects
 
     def _stop_member(self, reason: str) -> None:
-        self._forward_events(MemberFactReported(member_id=self._rules.member_id, fact=StopRequested(reason=reason)))
+        self._forward_events_to_agent(
+            MemberFactReported(member_id=self._rules.member_id, fact=StopRequested(reason=reason))
+        )
 
     # Events
 
@@ -207,12 +212,12 @@ class _JobDecision:
         passed: list[Event] = []
         for event in events:
             match event:
-                case RunDue():
+                case JobRunDue():
                     self._enqueue_run(DueRun(at=None, reason=event.reason, is_patient=True))
                 case MemberFactReported(fact=StopRequested() as fact):
-                    if self._record.due is not None:
-                        self._add_run(JobRunOutcome.STOPPED, self._record.due, f"{fact.reason}, before it had started")
-                    self._record = replace(self._record, paused=fact.reason, due=None)
+                    if self._history.due is not None:
+                        self._add_run(JobRunOutcome.STOPPED, self._history.due, f"{fact.reason}, before it had started")
+                    self._history = replace(self._history, paused=fact.reason, due=None)
                     self._cancel_pending_start(fact.reason)
                     passed.append(event)
                 case MemberFactReported(fact=StartRequested()) | RestartMember() | RestartRolling():
@@ -225,53 +230,64 @@ class _JobDecision:
                     passed.append(event)
                 case _:
                     passed.append(event)
-        self._forward_events(*passed)
-        if self._rules.member_id not in self.group.configured_fingerprints or self.group.phase is AgentPhase.STOPPING:
-            self._cancel_pending_start(self.group.reason or "no longer placed on this host")
+        self._forward_events_to_agent(*passed)
+        if (
+            self._rules.member_id not in self.agent_state.configured_fingerprints
+            or self.agent_state.phase is AgentPhase.STOPPING
+        ):
+            self._cancel_pending_start(self.agent_state.reason or "no longer placed on this host")
         self._record_run_end(before, end)
 
     def _resume_schedule(self) -> None:
-        if (record := self._record).paused:
-            self._record = replace(record, paused="", covered=coverage.extend_coverage(record.covered, self._now.wall))
+        if (record := self._history).paused:
+            self._history = replace(
+                record,
+                paused="",
+                handled_periods=coverage.extend_handled_periods(record.handled_periods, self._inputs.wall_time),
+            )
 
     def _cancel_pending_start(self, reason: str) -> None:
-        if self.job.awaits_start and (run := self._record.current_run) is not None:
+        if self.job.is_awaiting_process_start and (run := self._history.current_run) is not None:
             self._end_run(replace(run, outcome=JobRunOutcome.STOPPED, reason=f"{reason}, before it had started"))
 
     def _record_run_end(self, before: SupervisedMember | None, end: ProcessExited | None) -> None:
         """Record the outcome of the current run if its process is gone."""
-        run = self._record.current_run
-        if run is None or self.job.awaits_start:
+        run = self._history.current_run
+        if run is None or self.job.is_awaiting_process_start:
             return
         if self._has_live_process:
             if self.job.started_at is None:
-                self.job = replace(self.job, started_at=self._now.monotonic - max(0.0, self._now.wall - run.at))
+                self.job = replace(
+                    self.job, started_at=self._inputs.monotonic - max(0.0, self._inputs.wall_time - run.at)
+                )
             return
         if self.job.started_at is None:
-            self._end_run(self._judge_unobserved_run(run))
+            self._end_run(self._classify_unobserved_run(run))
             return
-        duration_s = self._now.monotonic - self.job.started_at
-        outcome, reason = self._judge_run_end(before, end, duration_s)
+        duration_s = self._inputs.monotonic - self.job.started_at
+        outcome, reason = self._classify_run_end(before, end, duration_s)
         code, output = (None, "") if end is None else (end.code, end.output[:_MAX_OUTPUT_LENGTH])
         self._end_run(
             replace(run, outcome=outcome, reason=reason, duration_s=duration_s, exit_code=code, output=output)
         )
 
-    def _judge_unobserved_run(self, run: JobRun) -> JobRun:
+    def _classify_unobserved_run(self, run: JobRun) -> JobRun:
         """Return a run with its outcome set, if it ended before this supervisor adopted the job."""
         member = self._member
         if run.host != self._rules.host:
             return replace(run, outcome=JobRunOutcome.FAILED, reason=f"lost with its host {run.host}")
-        if member is None or member.incarnation == member.retired:
+        if member is None or member.incarnation == member.retired_incarnation:
             return replace(run, outcome=JobRunOutcome.FAILED, reason="lost when its host or the cluster went down")
         return replace(run, outcome=JobRunOutcome.UNKNOWN, reason="ended while no supervisor watched it")
 
-    def _judge_run_end(
+    def _classify_run_end(
         self, before: SupervisedMember | None, end: ProcessExited | None, duration_s: float
     ) -> tuple[JobRunOutcome, str]:
         member, limit_s = self._member, self._rules.spec.max_run_s
         if before is not None and before.state is MemberState.STOPPING:
-            is_overdue = limit_s is not None and duration_s >= limit_s and before.reason == _describe_overdue(limit_s)
+            is_overdue = (
+                limit_s is not None and duration_s >= limit_s and before.reason == _describe_run_timeout(limit_s)
+            )
             return JobRunOutcome.FAILED if is_overdue else JobRunOutcome.STOPPED, before.reason
         if end is None:
             return JobRunOutcome.FAILED, "could not start" if member is None else member.cause or member.reason
@@ -287,28 +303,32 @@ class _JobDecision:
     # The record
 
     def _add_run(self, outcome: JobRunOutcome, due: DueRun, reason: str) -> None:
-        number = self._record.runs[-1].number + 1 if self._record.runs else 1
+        number = self._history.runs[-1].number + 1 if self._history.runs else 1
         host = self._rules.host
-        run = JobRun(number=number, outcome=outcome.value, at=self._now.wall, due_at=due.at, host=host, reason=reason)
-        runs = (*self._record.runs, run)
+        run = JobRun(
+            number=number, outcome=outcome.value, at=self._inputs.wall_time, due_at=due.at, host=host, reason=reason
+        )
+        runs = (*self._history.runs, run)
         old = {each.number for each in runs[:-MAX_KEPT_RUNS] if each.outcome != JobRunOutcome.RUNNING}
-        self._record = replace(self._record, runs=tuple(each for each in runs if each.number not in old))
+        self._history = replace(self._history, runs=tuple(each for each in runs if each.number not in old))
         if outcome is not JobRunOutcome.RUNNING:
-            self._count_run(run)
+            self._update_run_statistics(run)
 
     def _end_run(self, run: JobRun) -> None:
         run = replace(run, outcome=JobRunOutcome(run.outcome).value)
-        runs = tuple(run if each.number == run.number else each for each in self._record.runs)
-        self.job = replace(self.job, record=replace(self._record, runs=runs), awaits_start=False, started_at=None)
-        self._count_run(run)
+        runs = tuple(run if each.number == run.number else each for each in self._history.runs)
+        self.job = replace(
+            self.job, history=replace(self._history, runs=runs), is_awaiting_process_start=False, started_at=None
+        )
+        self._update_run_statistics(run)
 
-    def _count_run(self, run: JobRun) -> None:
-        record, has_succeeded = self._record, run.outcome == JobRunOutcome.SUCCEEDED
-        self._record = replace(
+    def _update_run_statistics(self, run: JobRun) -> None:
+        record, has_succeeded = self._history, run.outcome == JobRunOutcome.SUCCEEDED
+        self._history = replace(
             record,
             totals={**record.totals, run.outcome: record.totals.get(run.outcome, 0) + 1},
-            verdict=run if has_succeeded or run.has_failed else record.verdict,
-            succeeded_at=self._now.wall if has_succeeded else record.succeeded_at,
+            last_conclusive_run=run if has_succeeded or run.has_failed else record.last_conclusive_run,
+            last_success_at=self._inputs.wall_time if has_succeeded else record.last_success_at,
         )
         self.updated_runs.append(run)
 
@@ -316,23 +336,27 @@ class _JobDecision:
 
     def check_schedule(self) -> None:
         """Queue a run for the scheduled times that have passed, or record them as missed."""
-        spec, now, record = self._rules.spec, self._now.wall, self._record
+        spec, now, record = self._rules.spec, self._inputs.wall_time, self._history
         if record.paused:
             return
         schedule = f"{spec.schedule} {self._rules.zone}"
-        if record.schedule != schedule or coverage.find_covered_until(record.covered, now) is None:
+        if record.schedule != schedule or coverage.find_end_of_handled_period(record.handled_periods, now) is None:
             # A new schedule has missed nothing.
-            record = replace(record, schedule=schedule, covered=coverage.extend_coverage(record.covered, now))
-            self.job = replace(self.job, record=record, cached_next_time=None)
-        first = self._update_next_time()
+            record = replace(
+                record, schedule=schedule, handled_periods=coverage.extend_handled_periods(record.handled_periods, now)
+            )
+            self.job = replace(self.job, history=record, cached_next_run_time=None)
+        first = self._update_next_run_time()
         if spec.schedule is None or first is None or first > now:
             return
-        self._record = replace(record, covered=coverage.extend_coverage(record.covered, now, first_open=first))
-        self._update_next_time()
+        self._history = replace(
+            record, handled_periods=coverage.extend_handled_periods(record.handled_periods, now, first_open=first)
+        )
+        self._update_next_run_time()
         recent = (
             first
             if first >= now - MAX_START_DELAY_S
-            else find_next_time(spec.schedule, now - MAX_START_DELAY_S, self._rules.zone)
+            else find_next_scheduled_time(spec.schedule, now - MAX_START_DELAY_S, self._rules.zone)
         )
         catches_up = spec.missed is MissedRuns.CATCH_UP
         missed = DueRun(at=first, reason=f"catches up on {self._format_time(first)}", is_patient=True)
@@ -344,13 +368,18 @@ class _JobDecision:
         elif catches_up:
             self._enqueue_run(missed)
 
-    def _update_next_time(self) -> float | None:
-        until, schedule = coverage.find_covered_until(self._record.covered, self._now.wall), self._rules.spec.schedule
+    def _update_next_run_time(self) -> float | None:
+        until, schedule = (
+            coverage.find_end_of_handled_period(self._history.handled_periods, self._inputs.wall_time),
+            self._rules.spec.schedule,
+        )
         if until is None or schedule is None:
             return None
-        if self.job.cached_next_time is None or self.job.cached_next_time[0] != until:
-            self.job = replace(self.job, cached_next_time=(until, find_next_time(schedule, until, self._rules.zone)))
-        return None if self.job.cached_next_time is None else self.job.cached_next_time[1]
+        if self.job.cached_next_run_time is None or self.job.cached_next_run_time[0] != until:
+            self.job = replace(
+                self.job, cached_next_run_time=(until, find_next_scheduled_time(schedule, until, self._rules.zone))
+            )
+        return None if self.job.cached_next_run_time is None else self.job.cached_next_run_time[1]
 
     def _format_time(self, at: float) -> str:
         return format_schedule_time(at, self._rules.zone)
@@ -360,7 +389,7 @@ class _JobDecision:
 
         At most one run waits, and stands for all that become due meanwhile.
         """
-        if (run := self._record.current_run) is not None:
+        if (run := self._history.current_run) is not None:
             match self._rules.spec.overlapping:
                 case OverlappingRuns.SKIP:
                     self._add_run(JobRunOutcome.SKIPPED, due, f"{due.reason}, but run {run.number} was not over")
@@ -374,35 +403,35 @@ class _JobDecision:
                     assert_never(self._rules.spec.overlapping)
             due = replace(due, is_patient=True)
         # An operator waits for a run without a time.
-        if self._record.due is None or due.at is None:
-            self._record = replace(self._record, due=due)
+        if self._history.due is None or due.at is None:
+            self._history = replace(self._history, due=due)
 
     def stop_overdue_run(self) -> None:
         started_at, limit_s, member = self.job.started_at, self._rules.spec.max_run_s, self._member
-        is_over = started_at is not None and limit_s is not None and self._now.monotonic >= started_at + limit_s
-        if limit_s is not None and is_over and member is not None and member.wanted:
-            self._stop_member(_describe_overdue(limit_s))
+        is_over = started_at is not None and limit_s is not None and self._inputs.monotonic >= started_at + limit_s
+        if limit_s is not None and is_over and member is not None and member.should_run:
+            self._stop_member(_describe_run_timeout(limit_s))
 
     def start_due_run(self) -> None:
         """Record a due run in the job's history, and start its process once the history is safely stored."""
-        due, can_start = self._record.due, self.group.phase is AgentPhase.RUNNING and not self._has_live_process
-        if due is not None and self._record.current_run is None:
-            is_late = due.at is not None and not due.is_patient and self._now.wall >= due.at + MAX_START_DELAY_S
+        due, can_start = self._history.due, self.agent_state.phase is AgentPhase.RUNNING and not self._has_live_process
+        if due is not None and self._history.current_run is None:
+            is_late = due.at is not None and not due.is_patient and self._inputs.wall_time >= due.at + MAX_START_DELAY_S
             if is_late:
-                why = self.group.reason or "its dependencies were not met"
+                why = self.agent_state.reason or "its dependencies were not met"
                 self._add_run(JobRunOutcome.MISSED, due, f"{due.reason}, but could not start: {why}")
             elif can_start:
                 self._add_run(JobRunOutcome.RUNNING, due, due.reason)
-                self.job = replace(self.job, awaits_start=True)
+                self.job = replace(self.job, is_awaiting_process_start=True)
             if is_late or can_start:
-                self._record = replace(self._record, due=None)
-        run = self._record.current_run
-        is_safe = not self._rules.is_floating or self.job.stored_run == run
-        if run is not None and self.job.awaits_start and is_safe and can_start:
-            self._forward_events(RunDue(reason=f"run {run.number}, {run.reason}"))
-            self.job = replace(self.job, awaits_start=False, started_at=self._now.monotonic)
+                self._history = replace(self._history, due=None)
+        run = self._history.current_run
+        is_safe = not self._rules.is_floating or self.job.run_stored_in_etcd == run
+        if run is not None and self.job.is_awaiting_process_start and is_safe and can_start:
+            self._forward_events_to_agent(JobRunDue(reason=f"run {run.number}, {run.reason}"))
+            self.job = replace(self.job, is_awaiting_process_start=False, started_at=self._inputs.monotonic)
             self.updated_runs.append(run)
 
 
-def _describe_overdue(limit_s: float) -> str:
+def _describe_run_timeout(limit_s: float) -> str:
     return f"took longer than maxRunSeconds ({limit_s:g} s)"

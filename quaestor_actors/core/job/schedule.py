@@ -20,7 +20,7 @@ CRON_FIELD_COUNT: Final = 5
 _HOURS_PER_DAY: Final = 24
 
 
-def find_next_time(schedule: str, after: float, zone: tzinfo) -> float | None:
+def find_next_scheduled_time(schedule: str, after: float, zone: tzinfo) -> float | None:
     """Return the first time of a cron schedule after `after`, or None if there is none within 50 years.
 
     Raises:
@@ -33,11 +33,11 @@ def find_next_time(schedule: str, after: float, zone: tzinfo) -> float | None:
     if len(paced.hours) == _HOURS_PER_DAY:
         times = (each.timestamp() for each in paced)
     else:
-        times = (_find_first_moment(each, zone) for each in CronSim(expression, start.replace(tzinfo=None)))
+        times = (_resolve_local_time(each, zone) for each in CronSim(expression, start.replace(tzinfo=None)))
     return next((at for at in times if at > after), None)
 
 
-def _find_first_moment(time_of_day: datetime, zone: tzinfo) -> float:
+def _resolve_local_time(time_of_day: datetime, zone: tzinfo) -> float:
     """Convert a local time to a timestamp, taking the first one if daylight saving repeats or skips it.
 
     That is the first moment at which the clocks of the zone show this time or a later one.

@@ -13,8 +13,8 @@ from quaestor_actors.core.keys.value_types import (
     BackoffFactor,
     CheckCount,
     Command,
-    Conditions,
     CpuCount,
+    DependencyConditions,
     Endpoint,
     FileCount,
     FileName,
@@ -202,7 +202,7 @@ class AgentKeys(SectionKeys):
         fills={AgentSpec: "start_concurrency"},
         only_for=AgentKind.SERVICE,
     )
-    depends_on: ConfigKey[Conditions] = ConfigKey(
+    depends_on: ConfigKey[DependencyConditions] = ConfigKey(
         {},
         "the agents that must be ready first: `{Db: serving}`. `serving`: every member serves. `started`: every "
         "member has a process or has completed. `completed`: every member has exited normally, which makes that agent"
@@ -517,14 +517,14 @@ class AgentKeys(SectionKeys):
     )
 
 
-PROBE_KEYS: Final = {"probePath": ProbeKind.HTTP, "probeCommand": ProbeKind.EXEC}
+PROBE_KIND_BY_CONFIG_KEY: Final = {"probePath": ProbeKind.HTTP, "probeCommand": ProbeKind.EXEC}
 """The kind of health check that each probe-specific configuration key requires, by key."""
 
-JOB_KEYS: Final = frozenset(key.name for key in AgentKeys.list_keys() if key.only_for is AgentKind.JOB)
+JOB_ONLY_KEYS: Final = frozenset(key.name for key in AgentKeys.list_keys() if key.only_for is AgentKind.JOB)
 """The configuration keys that only jobs (agents with a `schedule`) may have.
 
 A one-off step may have `maxRunSeconds`, too.
 """
 
-SERVICE_KEYS: Final = frozenset(key.name for key in AgentKeys.list_keys() if key.only_for is AgentKind.SERVICE)
+SERVICE_ONLY_KEYS: Final = frozenset(key.name for key in AgentKeys.list_keys() if key.only_for is AgentKind.SERVICE)
 """The configuration keys that do not apply to jobs (agents with a `schedule`)."""

@@ -34,19 +34,23 @@ from quaestor_actors.core.spec import (
     XdsSpec,
 )
 
-_ADDRESS_MEANING: Final = "the address on which the [balancer](balancer.md) listens"
+_LISTEN_ADDRESS_DESCRIPTION: Final = "the address on which the [balancer](balancer.md) listens"
 
 
 class XdsKeys(SectionKeys):
     """The keys of `xds` in `loadBalancerConfig`."""
 
-    port: ConfigKey[Port | None] = ConfigKey(None, _ADDRESS_MEANING, default_text="5150", fills={XdsSpec: "port"})
+    port: ConfigKey[Port | None] = ConfigKey(
+        None, _LISTEN_ADDRESS_DESCRIPTION, default_text="5150", fills={XdsSpec: "port"}
+    )
 
 
 class DnsKeys(SectionKeys):
     """The keys of `dns` in `loadBalancerConfig`."""
 
-    port: ConfigKey[Port | None] = ConfigKey(None, _ADDRESS_MEANING, default_text="5150", fills={DnsSpec: "port"})
+    port: ConfigKey[Port | None] = ConfigKey(
+        None, _LISTEN_ADDRESS_DESCRIPTION, default_text="5150", fills={DnsSpec: "port"}
+    )
     host: ConfigKey[HostName] = ConfigKey(
         "127.0.0.1", "in `dns`: the address or host name to listen on", fills={DnsSpec: "host"}
     )
@@ -88,8 +92,10 @@ class BalancingKeys(SectionKeys):
 class LoadBalancerKeys(SectionKeys):
     """The keys of `loadBalancerConfig`."""
 
-    host_name: ConfigKey[HostName] = ConfigKey("localhost", _ADDRESS_MEANING, fills={BalancerSpec: "host_name"})
-    port: ConfigKey[Port] = ConfigKey(5150, _ADDRESS_MEANING, fills={BalancerSpec: "port"})
+    host_name: ConfigKey[HostName] = ConfigKey(
+        "localhost", _LISTEN_ADDRESS_DESCRIPTION, fills={BalancerSpec: "host_name"}
+    )
+    port: ConfigKey[Port] = ConfigKey(5150, _LISTEN_ADDRESS_DESCRIPTION, fills={BalancerSpec: "port"})
     frontends: ConfigKey[FrontendCount] = ConfigKey(
         1,
         "the number of [processes that share the port](balancer.md#several-frontends), or `auto` for one per CPU",

@@ -28,7 +28,7 @@ from quaestor_actors.core.keys.value_types import (
     RetryCount,
     Seconds,
     Subsection,
-    SwitchedSubsection,
+    SubsectionOrBoolean,
 )
 from quaestor_actors.core.restart import AutoShutdown, Intensity, RestartType, Strategy
 from quaestor_actors.core.spec import (
@@ -284,7 +284,7 @@ class ClusterKeys(SectionKeys):
         fills={ClusterSpec: "cookie_file"},
         effect=ChangeEffect.REFUSE,
     )
-    etcd: ConfigKey[SwitchedSubsection] = ConfigKey(
+    etcd: ConfigKey[SubsectionOrBoolean] = ConfigKey(
         None,
         "`true` gives the cluster [its own etcd](etcd.md), with mutual TLS. A mapping has [its keys](#etcd)",
         section=EtcdKeys,

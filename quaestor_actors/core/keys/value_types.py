@@ -80,14 +80,14 @@ UserName = Annotated[str, "user name"]
 VariableName = Annotated[str, "variable name"]
 WebAddress = Annotated[str, "web address"]
 
-Conditions = Annotated[Mapping[str, Condition], "conditions"]
+DependencyConditions = Annotated[Mapping[str, Condition], "conditions"]
 Endpoint = Annotated[tuple[str, int], "endpoint"]
 Subsection = Mapping[str, object]
 """The type of a nested configuration mapping, whose keys are validated in a later pass.
 
 They are validated against the `section` of its key.
 """
-SwitchedSubsection = Annotated[Subsection | None, "subsection or boolean"]
+SubsectionOrBoolean = Annotated[Subsection | None, "subsection or boolean"]
 """The type of a nested configuration mapping that may also be written as a boolean.
 
 `true` stands for an empty `Subsection`, and `false` for none.

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from quaestor_actors.util.json_types import JsonObject
 
-_MAX_TRAILING_LINES = 3
+_MAX_LINES_AFTER_ERROR = 3
 """The maximum number of lines without a log level that may follow the line with the error.
 
 They are the rest of its message, or hints.
@@ -50,25 +50,25 @@ _TIMESTAMP_PATTERN = re.compile(
     r"[\[(]?(?P<day>\d{4}[-/]\d\d[-/]\d\d)?[T ]?(?P<h>\d\d):(?P<m>\d\d):(?P<s>\d\d)(?:[.,]\d+)?"
     r"(?: ?(?:Z|UTC|[+-]\d\d:?\d\d))?[\])]?[\s:,|-]*"
 )
-_GLOG_PREFIX = re.compile(
+_GLOG_PREFIX_PATTERN = re.compile(
     r"(?P<level>[IWEF])(?P<day>\d{4}) (?P<h>\d\d):(?P<m>\d\d):(?P<s>\d\d)\.\d+\s+\d+ [\w./-]+:\d+\] "
 )
 """Matches the line prefix of Google's libraries, including gRPC."""
 _ERROR_LEVELS = "ERROR|ERR|CRITICAL|CRIT|FATAL|SEVERE|ALERT|EMERG|EMERGENCY|PANIC"
-_ORDINARY_LEVELS = "TRACE|DEBUG|INFO|NOTICE|LOG"
-_LEVEL_PATTERN = re.compile(
+_INFORMATIONAL_LEVELS = "TRACE|DEBUG|INFO|NOTICE|LOG"
+_LOG_LEVEL_PATTERN = re.compile(
     rf"(?:[^\s\[(<]++\s[\s|-]*+|\[[^\]]*+\]\s*+){{0,3}}?"
-    rf"(?:[\[(<](?i:(?P<quoted>{_ERROR_LEVELS}|{_ORDINARY_LEVELS}|WARN|WARNING))[\])>]"
-    rf"|(?P<plain>{_ERROR_LEVELS}|{_ORDINARY_LEVELS}|WARN|WARNING)(?=[\s:|]|$))[\s:|-]*"
+    rf"(?:[\[(<](?i:(?P<quoted>{_ERROR_LEVELS}|{_INFORMATIONAL_LEVELS}|WARN|WARNING))[\])>]"
+    rf"|(?P<plain>{_ERROR_LEVELS}|{_INFORMATIONAL_LEVELS}|WARN|WARNING)(?=[\s:|]|$))[\s:|-]*"
 )
 """The pattern of a line's log level, which may follow up to three words such as the logger's name."""
-_LOGFMT_FIELD = re.compile(r'(?:^|\s)(level|lvl|severity|msg|message|err|error)=("(?:[^"\\]|\\.)*"|[^\s"]+)')
-_PINO_ERROR, _PINO_WARNING = 50, 40
+_LOGFMT_FIELD_PATTERN = re.compile(r'(?:^|\s)(level|lvl|severity|msg|message|err|error)=("(?:[^"\\]|\\.)*"|[^\s"]+)')
+_PINO_ERROR_LEVEL, _PINO_WARNING_LEVEL = 50, 40
 """The numeric log levels that the Node.js logger pino writes."""
 
 # Lines of stacks
 
-_PYTHON_FRAME = re.compile(r'\s+File ".*", line \d+')
+_PYTHON_FRAME_PATTERN = re.compile(r'\s+File ".*", line \d+')
 """The pattern of a frame in a Python traceback.
 
 The exception follows below the last frame, whatever its class is called.
@@ -78,16 +78,16 @@ _MAX_FRAME_LINES = 5
 
 They are the place, the source, and the carets below it.
 """
-_STACK_DETAIL = re.compile(
+_STACK_TRACE_LINE_PATTERN = re.compile(
     r"\s|$|goroutine \d|created by |exit status \d|Node\.js v|note: |\[signal |#\d+ |Stack trace:|stack backtrace:"
     r"|Emitted '\w+' event on |Require stack:|- /|\W+$"
 )
 """The pattern of stack frames, closing brackets and hints, which belong to an error above them."""
-_EXCEPTION_GROUP_MARGIN = re.compile(r"\s+\| ")
+_EXCEPTION_GROUP_PATTERN = re.compile(r"\s+\| ")
 """The pattern of the `|` margin in the traceback of a Python exception group."""
-_CPP_WHAT_PREFIX = re.compile(r"\s+what\(\):\s")
+_CPP_WHAT_PATTERN = re.compile(r"\s+what\(\):\s")
 """Matches the indented prefix with which C++ prints the message of an exception."""
-_ERROR_PREAMBLE = re.compile(
+_ERROR_PREAMBLE_PATTERN = re.compile(
     r"Caused by: |Unhandled exception\. |Exception in thread \"[^\"]*\" |thread '.* panicked at .*:$"
 )
 """The pattern of phrases that only introduce an error, such as `Caused by:`.
@@ -97,7 +97,7 @@ They are at the beginning of the error's line, or on the line before it.
 
 # Words
 
-_ERROR_WORDS = re.compile(
+_ERROR_WORDS_PATTERN = re.compile(
     r"(?<![\w-])(?:errors?|exception|fatal|panic(?:ked)?|fail(?:ed|ure|s)?|critical|abort(?:ed|ing)?|assertion|"
     r"can ?not|can't|could not|couldn't|unable to|denied|refused|no such|not found|not a directory|missing|invalid|"
     r"illegal|unknown|unrecognized|unexpected|required|in use|out of memory|no space left|timed out|does not exist|"
@@ -105,9 +105,9 @@ _ERROR_WORDS = re.compile(
     r"terminate called|segmentation fault|core dumped)(?![\w-])",
     re.IGNORECASE,
 )
-_EXCEPTION_CLASS_NAME = re.compile(r"\w(?:Error|Exception|Failure|Fault)\b")
-_WARNING_PREFIX = re.compile(r"\w*Warning: |.*: \w*Warning: ", re.IGNORECASE)
-_SHUTDOWN_WORDS = re.compile(
+_EXCEPTION_NAME_PATTERN = re.compile(r"\w(?:Error|Exception|Failure|Fault)\b")
+_WARNING_PREFIX_PATTERN = re.compile(r"\w*Warning: |.*: \w*Warning: ", re.IGNORECASE)
+_SHUTDOWN_WORDS_PATTERN = re.compile(
     r"\b(?:shut(?:ting)? ?down|exit(?:ing|ed|s)|stopp(?:ing|ed)|terminat(?:ing|ed)|finished server|failed to boot|"
     r"startup failed|giving up|quitting|clean(?:ing|ed) up)\b",
     re.IGNORECASE,
@@ -122,33 +122,33 @@ def find_error_line(lines: Sequence[str]) -> str:
         lines: the last output, the oldest line first, with its indentation and without colours.
     """
     lines = [
-        _EXCEPTION_GROUP_MARGIN.sub("", line, count=1) if _EXCEPTION_GROUP_MARGIN.match(line) else line
+        _EXCEPTION_GROUP_PATTERN.sub("", line, count=1) if _EXCEPTION_GROUP_PATTERN.match(line) else line
         for line in lines
     ]
     last: _ParsedLine | None = None
     shutdown_line, others = "", 0
     for number in reversed(range(len(lines))):
-        if _CPP_WHAT_PREFIX.match(lines[number]):
-            return _CPP_WHAT_PREFIX.sub("", lines[number]).strip()
-        if _STACK_DETAIL.match(lines[number]) or _is_go_frame(lines, number):
+        if _CPP_WHAT_PATTERN.match(lines[number]):
+            return _CPP_WHAT_PATTERN.sub("", lines[number]).strip()
+        if _STACK_TRACE_LINE_PATTERN.match(lines[number]) or _is_go_frame(lines, number):
             continue
         line = _parse_line(lines[number])
-        if last is not None and _is_long_before(line, last):
+        if last is not None and _is_much_older_than(line, last):
             break
         last = line if line.second_of_day is not None and last is None else last
-        if _SHUTDOWN_WORDS.search(line.text):
+        if _SHUTDOWN_WORDS_PATTERN.search(line.text):
             shutdown_line = shutdown_line or (line.text if line.kind is _LineKind.ERROR else "")
-        elif line.kind is _LineKind.ERROR or _ends_stack(lines, number):
+        elif line.kind is _LineKind.ERROR or _follows_python_traceback(lines, number):
             return _complete_error_text(line.text, lines, number)
-        elif line.kind is _LineKind.ORDINARY or (others := others + 1) > _MAX_TRAILING_LINES:
+        elif line.kind is _LineKind.ORDINARY or (others := others + 1) > _MAX_LINES_AFTER_ERROR:
             break
     return shutdown_line
 
 
 def _parse_line(line: str) -> _ParsedLine:
-    if (fields := _parse_fields(line)) is not None:
+    if (fields := _parse_log_fields(line)) is not None:
         return _parse_structured_line(fields)
-    if found := _GLOG_PREFIX.match(line):
+    if found := _GLOG_PREFIX_PATTERN.match(line):
         kind = {"E": _LineKind.ERROR, "F": _LineKind.ERROR, "W": _LineKind.OTHER}.get(
             found["level"], _LineKind.ORDINARY
         )
@@ -158,40 +158,43 @@ def _parse_line(line: str) -> _ParsedLine:
     day, second = "", None
     if found := _TIMESTAMP_PATTERN.match(line):
         day, second, line = found["day"] or "", _parse_second_of_day(found), line[found.end() :]
-    if found := _LEVEL_PATTERN.match(line):
+    if found := _LOG_LEVEL_PATTERN.match(line):
         text = line[found.end() :]
         return _ParsedLine(
-            kind=_classify_level(found["quoted"] or found["plain"]), text=text or line, day=day, second_of_day=second
+            kind=_classify_log_level(found["quoted"] or found["plain"]),
+            text=text or line,
+            day=day,
+            second_of_day=second,
         )
-    if _WARNING_PREFIX.match(line):
+    if _WARNING_PREFIX_PATTERN.match(line):
         kind = _LineKind.OTHER
-    elif _ERROR_WORDS.search(line) or _EXCEPTION_CLASS_NAME.search(line):
+    elif _ERROR_WORDS_PATTERN.search(line) or _EXCEPTION_NAME_PATTERN.search(line):
         kind = _LineKind.ERROR
     else:
         kind = _LineKind.OTHER if second is None else _LineKind.ORDINARY
     return _ParsedLine(kind=kind, text=line, day=day, second_of_day=second)
 
 
-def _classify_level(level: object) -> _LineKind:
+def _classify_log_level(level: object) -> _LineKind:
     if isinstance(level, int):
         return (
             _LineKind.ERROR
-            if level >= _PINO_ERROR
+            if level >= _PINO_ERROR_LEVEL
             else _LineKind.OTHER
-            if level >= _PINO_WARNING
+            if level >= _PINO_WARNING_LEVEL
             else _LineKind.ORDINARY
         )
     name = str(level).upper()
     if name in _ERROR_LEVELS.split("|"):
         return _LineKind.ERROR
-    return _LineKind.ORDINARY if name in _ORDINARY_LEVELS.split("|") else _LineKind.OTHER
+    return _LineKind.ORDINARY if name in _INFORMATIONAL_LEVELS.split("|") else _LineKind.OTHER
 
 
 def _parse_second_of_day(found: re.Match[str]) -> int:
     return (int(found["h"]) * 60 + int(found["m"])) * 60 + int(found["s"])
 
 
-def _is_long_before(line: _ParsedLine, last: _ParsedLine) -> bool:
+def _is_much_older_than(line: _ParsedLine, last: _ParsedLine) -> bool:
     if line.second_of_day is None or last.second_of_day is None:
         return False
     return line.day != last.day or last.second_of_day - line.second_of_day > _MAX_ERROR_AGE_S
@@ -200,7 +203,7 @@ def _is_long_before(line: _ParsedLine, last: _ParsedLine) -> bool:
 # Logs for machines
 
 
-def _parse_fields(line: str) -> JsonObject | None:
+def _parse_log_fields(line: str) -> JsonObject | None:
     """Return the fields of a log line in JSON or logfmt, or None if it is in neither format."""
     if line.startswith("{"):
         try:
@@ -208,7 +211,7 @@ def _parse_fields(line: str) -> JsonObject | None:
         except (ValueError, RecursionError):
             return None
         return document if isinstance(document, dict) else None
-    found = {name: value.strip('"') for name, value in _LOGFMT_FIELD.findall(line)}
+    found = {name: value.strip('"') for name, value in _LOGFMT_FIELD_PATTERN.findall(line)}
     return found if found.keys() & {"level", "lvl", "severity"} else None
 
 
@@ -218,15 +221,15 @@ def _parse_structured_line(fields: JsonObject) -> _ParsedLine:
     error = next((fields[name] for name in ("err", "error", "exception") if name in fields), "")
     error = error.get("message", "") if isinstance(error, dict) else error
     text = ": ".join(part for part in (str(said), str(error)) if part)
-    return _ParsedLine(kind=_classify_level(level) if text else _LineKind.OTHER, text=text)
+    return _ParsedLine(kind=_classify_log_level(level) if text else _LineKind.OTHER, text=text)
 
 
 # Stacks
 
 
-def _ends_stack(lines: Sequence[str], number: int) -> bool:
+def _follows_python_traceback(lines: Sequence[str], number: int) -> bool:
     above = lines[max(0, number - _MAX_FRAME_LINES) : number]
-    return bool(above) and above[-1][:1].isspace() and any(map(_PYTHON_FRAME.match, above))
+    return bool(above) and above[-1][:1].isspace() and any(map(_PYTHON_FRAME_PATTERN.match, above))
 
 
 def _is_go_frame(lines: Sequence[str], number: int) -> bool:
@@ -241,5 +244,5 @@ def _complete_error_text(text: str, lines: Sequence[str], number: int) -> str:
     """Return an error line without its preamble, joined with the next line if it ends with a colon."""
     text = text.strip()
     following = lines[number + 1].strip() if text.endswith(":") and number + 1 < len(lines) else ""
-    found = _ERROR_PREAMBLE.match(text)
+    found = _ERROR_PREAMBLE_PATTERN.match(text)
     return f"{text[found.end() :] if found else text} {following}".strip() or text

@@ -24,11 +24,10 @@ from dataclasses import replace
 from typing import assert_never
 
 from quaestor_actors.core.member.state import (
-    CHECKED_STATES,
+    HEALTH_CHECKED_STATES,
     HEALTHY_STATES,
     LIVE_STATES,
-    BecameIdle,
-    CompletedElsewhere,
+    CompletedOnOtherHost,
     CpuWaitMeasured,
     DeadlinePassed,
     DeregisterMember,
@@ -42,15 +41,16 @@ from quaestor_actors.core.member.state import (
     KillProcess,
     MemberDone,
     MemberGaveUp,
+    MemberRestartDue,
     MemberRules,
     MemberTransition,
     MemoryMeasured,
-    PortHeld,
+    PortHeldByMember,
+    ProcessBecameIdle,
     ProcessExited,
     ProcessSpawned,
     RegisterMember,
     ReplaceRequested,
-    RestartDue,
     RulesChanged,
     SpawnFailed,
     SpawnProcess,
@@ -70,12 +70,12 @@ from quaestor_actors.core.restart import RestartType, compute_jitter_factor, der
 from quaestor_actors.core.spec import BYTES_PER_MEGABYTE, SECONDS_PER_HOUR
 from quaestor_actors.core.states import MemberState
 
-KILL_RETRY_S = 1.0
+KILL_RETRY_DELAY_S = 1.0
 """The seconds after which SIGKILL is sent again to a process that has survived it.
 
 Nothing else can be done about such a process.
 """
-RECYCLING_SPREAD = 0.1
+RECYCLING_JITTER = 0.1
 """The fraction by which the recycling interval varies at random.
 
 The original does the same.
@@ -111,18 +111,18 @@ def decide_member(  # noqa: C901, PLR0911, PLR0912 - a table
         case UndrainRequested():
             return _on_undrain_requested(member, fact, now, rules, random_draw)
         case StartAdmitted():
-            return _on_admitted(member, fact, now, rules)
+            return _on_start_admitted(member, fact, now, rules)
         case RulesChanged():
             return _on_rules_changed(member, now, rules, random_draw)
         case ProcessSpawned():
-            return _on_spawned(member, fact, now, rules, random_draw)
+            return _on_process_spawned(member, fact, now, rules, random_draw)
         case ForeignProcessFound():
             return _on_foreign_process_found(member, fact, now, rules, random_draw)
-        case PortHeld():
+        case PortHeldByMember():
             return _on_port_held(member, fact, now, rules), ()
         case StartDeferred():
             return _defer_start(member, fact, now, rules), ()
-        case CompletedElsewhere():
+        case CompletedOnOtherHost():
             is_awaited = _awaits_process(member, fact.incarnation)
             return (
                 _apply_restart_policy(member, fact.reason, now, rules, random_draw, is_normal=True)
@@ -135,10 +135,10 @@ def decide_member(  # noqa: C901, PLR0911, PLR0912 - a table
             return _on_process_exited(member, fact, now, rules, random_draw)
         case HealthReported():
             return _on_health_reported(member, fact, now, rules, random_draw)
-        case BecameIdle():
+        case ProcessBecameIdle():
             return _on_became_idle(member, fact, now, rules)
         case CpuWaitMeasured():
-            return _on_cpu_wait(member, fact, rules), ()
+            return _on_cpu_wait_measured(member, fact, rules), ()
         case MemoryMeasured():
             return _on_memory_measured(member, fact, rules), ()
         case DeadlinePassed():
@@ -156,11 +156,11 @@ def _enter_state(
 
 
 def _forget_process(member: SupervisedMember) -> SupervisedMember:
-    return replace(member, process=None, foreign=False)
+    return replace(member, process=None, has_foreign_process=False)
 
 
 def _reset_failure_counts(member: SupervisedMember) -> SupervisedMember:
-    return replace(member, failures=0, failing_since=None, failed_starts=0)
+    return replace(member, consecutive_failures=0, failing_since=None, failed_starts=0)
 
 
 def _reset_failure_history(member: SupervisedMember) -> SupervisedMember:
@@ -173,19 +173,23 @@ def _reset_failure_history(member: SupervisedMember) -> SupervisedMember:
 def _on_start_requested(member: SupervisedMember, fact: StartRequested, now: float) -> MemberTransition:
     match member.state:
         case MemberState.PENDING | MemberState.STOPPED | MemberState.FAILED | MemberState.BACKING_OFF:
-            fresh = replace(_reset_failure_history(member), wanted=True, completed=False)
+            fresh = replace(_reset_failure_history(member), should_run=True, completed=False)
             return _enter_state(fresh, MemberState.PENDING, fact.reason, now, None), ()
         case MemberState.STOPPING | MemberState.DRAINING:
             reason = f"{member.reason}; {fact.reason}"
-            return replace(member, wanted=True, planned=True, afterwards=MemberState.STOPPED, reason=reason), ()
+            return replace(
+                member, should_run=True, is_restart_planned=True, afterwards=MemberState.STOPPED, reason=reason
+            ), ()
         case MemberState.STARTING | MemberState.SERVING | MemberState.DRAINED | MemberState.DEGRADED:
             return member, ()
         case _:
             assert_never(member.state)
 
 
-def _on_admitted(member: SupervisedMember, fact: StartAdmitted, now: float, rules: MemberRules) -> MemberTransition:
-    if member.state is not MemberState.PENDING or not member.wanted:
+def _on_start_admitted(
+    member: SupervisedMember, fact: StartAdmitted, now: float, rules: MemberRules
+) -> MemberTransition:
+    if member.state is not MemberState.PENDING or not member.should_run:
         return member, ()
     incarnation = member.incarnation + 1
     started = replace(
@@ -193,17 +197,17 @@ def _on_admitted(member: SupervisedMember, fact: StartAdmitted, now: float, rule
         incarnation=incarnation,
         process=None,
         port=None,
-        foreign=False,
+        has_foreign_process=False,
         fingerprint=fact.fingerprint,
-        planned=False,
-        forced=False,
+        is_restart_planned=False,
+        is_stop_forced=False,
         afterwards=MemberState.STOPPED,
         completed=False,
         failed_checks=0,
         health=None,
         busy_since=None,
         check="",
-        check_pending=False,
+        is_check_pending=False,
         recycle_at=None,
         due=None,
         idle_watched=False,
@@ -213,10 +217,10 @@ def _on_admitted(member: SupervisedMember, fact: StartAdmitted, now: float, rule
 
 def _awaits_process(member: SupervisedMember, incarnation: int) -> bool:
     awaited = member.state in {MemberState.STARTING, MemberState.STOPPING} and member.process is None
-    return awaited and not member.foreign and incarnation == member.incarnation
+    return awaited and not member.has_foreign_process and incarnation == member.incarnation
 
 
-def _on_spawned(
+def _on_process_spawned(
     member: SupervisedMember, fact: ProcessSpawned, now: float, rules: MemberRules, random_draw: float
 ) -> MemberTransition:
     if not _awaits_process(member, fact.incarnation):
@@ -228,7 +232,7 @@ def _on_spawned(
         running = _enter_state(replace(running, check=""), member.state, reason, now, now + rules.startup_deadline_s)
     if member.state is MemberState.STOPPING:
         # The stop was requested during the start, so the new process has to end.
-        return _kill_process(running, now) if member.forced else _send_stop_signal(running, now, rules)
+        return _kill_process(running, now) if member.is_stop_forced else _send_stop_signal(running, now, rules)
     if not rules.has_health_check:
         return _enter_serving(running, running.reason, now, rules, random_draw)
     return running, (StartProbe(member_id=member.member_id, incarnation=member.incarnation),)
@@ -239,16 +243,16 @@ def _on_foreign_process_found(
 ) -> MemberTransition:
     if not _awaits_process(member, fact.incarnation):
         return member, ()
-    taken = f"port {fact.port} is taken by {fact.holder}"
+    taken = f"port {fact.port} is taken by {fact.process_description}"
     if member.state is MemberState.STOPPING:
         return _apply_restart_policy(member, f"{member.reason}; {taken}", now, rules, random_draw)
     if not rules.has_health_check:
         return _apply_restart_policy(member, taken, now, rules, random_draw)
-    found = replace(member, process=fact.process, port=fact.port, foreign=True, reason=taken)
+    found = replace(member, process=fact.process, port=fact.port, has_foreign_process=True, reason=taken)
     return found, (StartProbe(member_id=member.member_id, incarnation=member.incarnation),)
 
 
-def _on_port_held(member: SupervisedMember, fact: PortHeld, now: float, rules: MemberRules) -> SupervisedMember:
+def _on_port_held(member: SupervisedMember, fact: PortHeldByMember, now: float, rules: MemberRules) -> SupervisedMember:
     """Defer a member's start until the other member that has its port has had the time to stop."""
     extra_time_s = rules.drain_s + rules.shutdown_deadline_s
     deferred = StartDeferred(incarnation=fact.incarnation, reason=fact.reason, extra_time_s=extra_time_s)
@@ -277,7 +281,7 @@ def _on_spawn_failed(
     return _apply_restart_policy(member, reason, now, rules, random_draw)
 
 
-def _on_cpu_wait(member: SupervisedMember, fact: CpuWaitMeasured, rules: MemberRules) -> SupervisedMember:
+def _on_cpu_wait_measured(member: SupervisedMember, fact: CpuWaitMeasured, rules: MemberRules) -> SupervisedMember:
     """Extend a starting member's deadline by the time that it has waited for a CPU.
 
     A hundred members may start at the same moment.
@@ -288,16 +292,18 @@ def _on_cpu_wait(member: SupervisedMember, fact: CpuWaitMeasured, rules: MemberR
     return replace(member, deadline=max(member.deadline, fair))
 
 
-def _on_start_overdue(member: SupervisedMember, now: float, rules: MemberRules, random_draw: float) -> MemberTransition:
-    if member.health is Health.BUSY and not _is_stuck(member, now, rules):
+def _on_startup_timeout(
+    member: SupervisedMember, now: float, rules: MemberRules, random_draw: float
+) -> MemberTransition:
+    if member.health is Health.BUSY and not _is_busy_for_too_long(member, now, rules):
         # It works already: clients that knew its address were faster than its first check.
-        return replace(member, deadline=_compute_stuck_time(member, rules)), ()
+        return replace(member, deadline=_compute_busy_deadline(member, rules)), ()
     late = f"did not serve within {rules.startup_deadline_s:g} s"
-    if member.foreign:
+    if member.has_foreign_process:
         check = f": {member.check}" if member.check else ""
         return _apply_restart_policy(member, f"{member.reason}, which {late}{check}", now, rules, random_draw)
     reason = f"{member.check}; {late}" if member.check else late
-    failed_starts = member.failed_starts + (not rules.waits_for_hosts)
+    failed_starts = member.failed_starts + (not rules.needs_other_hosts_to_serve)
     return _take_out_of_service(replace(member, failed_starts=failed_starts), reason, now, rules)
 
 
@@ -327,16 +333,16 @@ def _compute_serving_deadline(member: SupervisedMember, rules: MemberRules) -> f
 
     By then its failures are reset, or its process is too old, or it was busy for too long.
     """
-    stable_at = member.since + rules.backoff.stable_s if member.failures else None
+    stable_at = member.since + rules.backoff.stable_s if member.consecutive_failures else None
     # A time that passed while the member did not serve takes effect at once.
-    times = [stable_at, member.recycle_at if member.due is None else None, _compute_stuck_time(member, rules)]
+    times = [stable_at, member.recycle_at if member.due is None else None, _compute_busy_deadline(member, rules)]
     return min((at for at in times if at is not None), default=None)
 
 
 def _reset_failures_if_stable(member: SupervisedMember, now: float, rules: MemberRules) -> SupervisedMember:
     """Return the member with its failure counts reset if it has served for the stable period."""
     is_stable = member.state in HEALTHY_STATES and now >= member.since + rules.backoff.stable_s
-    return _reset_failure_counts(member) if member.failures and is_stable else member
+    return _reset_failure_counts(member) if member.consecutive_failures and is_stable else member
 
 
 def _build_register_effects(member: SupervisedMember) -> tuple[Effect, ...]:
@@ -353,14 +359,14 @@ def _build_deregister_effects(member: SupervisedMember) -> tuple[Effect, ...]:
     return (DeregisterMember(member_id=member.member_id, incarnation=member.incarnation, port=member.port),)
 
 
-def _build_withdraw_effects(member: SupervisedMember) -> tuple[Effect, ...]:
+def _build_out_of_service_effects(member: SupervisedMember) -> tuple[Effect, ...]:
     """Return the effects that remove the member from discovery, and end its health checks."""
     return (*_build_deregister_effects(member), StopProbe(member_id=member.member_id, incarnation=member.incarnation))
 
 
 def _on_rules_changed(member: SupervisedMember, now: float, rules: MemberRules, random_draw: float) -> MemberTransition:
-    is_checked = member.state in CHECKED_STATES
-    if not rules.has_health_check and is_checked and member.foreign:
+    is_checked = member.state in HEALTH_CHECKED_STATES
+    if not rules.has_health_check and is_checked and member.has_foreign_process:
         return _apply_restart_policy(
             member,
             "its port is taken, and without a health check the process there cannot be used",
@@ -397,7 +403,7 @@ def _enter_drained(member: SupervisedMember, reason: str, now: float, rules: Mem
     """
     drained = _enter_state(member, MemberState.DRAINED, reason, now, None)
     drained = replace(drained, idle_watched=True, deadline=_compute_serving_deadline(drained, rules))
-    return drained, (*_build_deregister_effects(drained), _build_idle_watch(drained))
+    return drained, (*_build_deregister_effects(drained), _build_watch_idle_effect(drained))
 
 
 def _on_undrain_requested(
@@ -409,11 +415,13 @@ def _on_undrain_requested(
     return _enter_serving(undrained, fact.reason, now, rules, random_draw)
 
 
-def _build_idle_watch(member: SupervisedMember) -> WatchIdle:
+def _build_watch_idle_effect(member: SupervisedMember) -> WatchIdle:
     return WatchIdle(member_id=member.member_id, incarnation=member.incarnation)
 
 
-def _on_became_idle(member: SupervisedMember, fact: BecameIdle, now: float, rules: MemberRules) -> MemberTransition:
+def _on_became_idle(
+    member: SupervisedMember, fact: ProcessBecameIdle, now: float, rules: MemberRules
+) -> MemberTransition:
     if fact.incarnation != member.incarnation:
         return member, ()
     if member.state is MemberState.DRAINING:
@@ -428,14 +436,14 @@ def _on_became_idle(member: SupervisedMember, fact: BecameIdle, now: float, rule
 
 def _compute_recycle_time(member: SupervisedMember, now: float, rules: MemberRules, random_draw: float) -> float | None:
     """Return the time at which a process that serves from now on is due for recycling, or None if never."""
-    if rules.recycling_interval_s <= 0 or member.foreign:
+    if rules.recycling_interval_s <= 0 or member.has_foreign_process:
         return None
     return now + rules.recycling_interval_s * compute_jitter_factor(
-        RECYCLING_SPREAD, derive_random_for_name(random_draw, member.member_id)
+        RECYCLING_JITTER, derive_random_for_name(random_draw, member.member_id)
     )
 
 
-def _mark_due_if_too_old(member: SupervisedMember, now: float, rules: MemberRules) -> SupervisedMember:
+def _mark_for_recycling_if_old(member: SupervisedMember, now: float, rules: MemberRules) -> SupervisedMember:
     if member.recycle_at is not None and now >= member.recycle_at and member.due is None:
         hours = rules.recycling_interval_s / SECONDS_PER_HOUR
         member = replace(member, due=f"it is older than {hours:.3g} h")
@@ -443,10 +451,10 @@ def _mark_due_if_too_old(member: SupervisedMember, now: float, rules: MemberRule
 
 
 def _on_memory_measured(member: SupervisedMember, fact: MemoryMeasured, rules: MemberRules) -> SupervisedMember:
-    is_current = fact.incarnation == member.incarnation and not member.foreign
-    if not is_current or not 0 < rules.recycling_bytes < fact.resident_bytes:
+    is_current = fact.incarnation == member.incarnation and not member.has_foreign_process
+    if not is_current or not 0 < rules.recycling_memory_bytes < fact.resident_bytes:
         return member
-    used, limit = (count / BYTES_PER_MEGABYTE for count in (fact.resident_bytes, rules.recycling_bytes))
+    used, limit = (count / BYTES_PER_MEGABYTE for count in (fact.resident_bytes, rules.recycling_memory_bytes))
     return replace(member, due=f"it uses {used:.0f} MB of memory, limit {limit:.0f}")
 
 
@@ -458,19 +466,19 @@ def _on_health_reported(
 ) -> MemberTransition:
     if fact.incarnation != member.incarnation:
         return member, ()
-    if member.state not in CHECKED_STATES or (member.process is None and not member.foreign):
+    if member.state not in HEALTH_CHECKED_STATES or (member.process is None and not member.has_foreign_process):
         return member, ()
-    was_asked = member.check_pending
+    was_asked = member.is_check_pending
     was_unreachable = member.health is fact.health is Health.UNREACHABLE
     had_failed = member.health in {Health.NOT_SERVING, Health.TIMEOUT}
-    member = replace(member, health=fact.health, check=fact.detail, check_pending=False)
+    member = replace(member, health=fact.health, check=fact.detail, is_check_pending=False)
     if fact.health is Health.BUSY:
-        return _on_busy(member, now, rules, random_draw)
+        return _on_health_busy(member, now, rules, random_draw)
     if fact.health is Health.SERVING:
-        return _on_healthy(member, fact.detail, now, rules, random_draw)
+        return _on_health_serving(member, fact.detail, now, rules, random_draw)
     member = replace(member, busy_since=None)
     if member.state is MemberState.STARTING:
-        if member.foreign:
+        if member.has_foreign_process:
             return _apply_restart_policy(
                 member, f"{member.reason}, which does not serve: {fact.detail}", now, rules, random_draw
             )
@@ -479,12 +487,12 @@ def _on_health_reported(
         # The same failed check, with another explanation.
         return replace(member, reason=fact.detail), ()
     if fact.health is not Health.UNREACHABLE:
-        return _on_check_failed(member, now, rules, random_draw)
+        return _on_health_check_failed(member, now, rules, random_draw)
     # While the process lives, the connection may come back. The deadline decides whether it did.
     return _enter_degraded(member, now, rules.response_timeout_s)
 
 
-def _on_healthy(
+def _on_health_serving(
     member: SupervisedMember, detail: str, now: float, rules: MemberRules, random_draw: float
 ) -> MemberTransition:
     busy_since, member = member.busy_since, replace(member, busy_since=None)
@@ -492,7 +500,7 @@ def _on_healthy(
         case MemberState.STARTING:
             # While a member serves, its reason still says why its process was started.
             adopted_reason = f"{member.reason}; it serves, and is adopted; end it if it is another program"
-            reason = adopted_reason if member.foreign else member.reason
+            reason = adopted_reason if member.has_foreign_process else member.reason
             return _enter_serving(member, reason, now, rules, random_draw)
         case MemberState.DEGRADED:
             return _enter_serving(member, detail, now, rules, random_draw)
@@ -504,7 +512,7 @@ def _on_healthy(
             return replace(member, reason=reason, deadline=_compute_serving_deadline(member, rules)), ()
 
 
-def _on_busy(member: SupervisedMember, now: float, rules: MemberRules, random_draw: float) -> MemberTransition:
+def _on_health_busy(member: SupervisedMember, now: float, rules: MemberRules, random_draw: float) -> MemberTransition:
     """Handle a health check that finds a member busy, by leaving it running for a limited time.
 
     Balancers see for themselves how full it is.
@@ -516,31 +524,33 @@ def _on_busy(member: SupervisedMember, now: float, rules: MemberRules, random_dr
             return member, ()
         case MemberState.DEGRADED if member.failed_checks == 0:
             # Only its connection had ended, and now there is a new one.
-            return _enter_serving(member, _describe_busy(member, rules), now, rules, random_draw)
+            return _enter_serving(member, _describe_busy_member(member, rules), now, rules, random_draw)
         case MemberState.DEGRADED:
             return replace(
-                member, reason=_describe_busy(member, rules), deadline=_compute_stuck_time(member, rules)
+                member, reason=_describe_busy_member(member, rules), deadline=_compute_busy_deadline(member, rules)
             ), ()
         case _:
-            reason = _describe_busy(member, rules) if member.drained is None else member.reason
+            reason = _describe_busy_member(member, rules) if member.drained is None else member.reason
             return replace(member, reason=reason, deadline=_compute_serving_deadline(member, rules)), ()
 
 
-def _describe_busy(member: SupervisedMember, rules: MemberRules) -> str:
+def _describe_busy_member(member: SupervisedMember, rules: MemberRules) -> str:
     return f"busy: {member.check}; replaced if that lasts for {rules.max_busy_s:g} s"
 
 
-def _compute_stuck_time(member: SupervisedMember, rules: MemberRules) -> float | None:
+def _compute_busy_deadline(member: SupervisedMember, rules: MemberRules) -> float | None:
     """Return the time at which a busy member counts as unhealthy, or None if it is not busy."""
     return member.busy_since + rules.max_busy_s if member.busy_since is not None and rules.has_health_check else None
 
 
-def _is_stuck(member: SupervisedMember, now: float, rules: MemberRules) -> bool:
-    at = _compute_stuck_time(member, rules)
+def _is_busy_for_too_long(member: SupervisedMember, now: float, rules: MemberRules) -> bool:
+    at = _compute_busy_deadline(member, rules)
     return at is not None and now >= at
 
 
-def _on_stuck(member: SupervisedMember, now: float, rules: MemberRules, random_draw: float) -> MemberTransition:
+def _on_busy_for_too_long(
+    member: SupervisedMember, now: float, rules: MemberRules, random_draw: float
+) -> MemberTransition:
     return _on_unhealthy(
         member, f"answered no health check for {rules.max_busy_s:g} s; unhealthy", now, rules, random_draw
     )
@@ -557,20 +567,22 @@ def _on_degraded_deadline(
 ) -> MemberTransition:
     """Handle a degraded member's deadline by declaring it unhealthy or checking its health again."""
     if member.health is Health.BUSY:
-        if _is_stuck(member, now, rules):
-            return _on_stuck(member, now, rules, random_draw)
-        return replace(member, deadline=_compute_stuck_time(member, rules)), ()
-    if member.health is Health.UNREACHABLE and not member.check_pending:
+        if _is_busy_for_too_long(member, now, rules):
+            return _on_busy_for_too_long(member, now, rules, random_draw)
+        return replace(member, deadline=_compute_busy_deadline(member, rules)), ()
+    if member.health is Health.UNREACHABLE and not member.is_check_pending:
         member = replace(member, failed_checks=member.failed_checks + 1)
         if member.failed_checks >= rules.failure_threshold:
             return _on_unhealthy(member, f"{member.reason}; unhealthy", now, rules, random_draw)
     # A new watch reports its first verdict even if that is the same as before.
-    again = replace(member, check_pending=True, deadline=now + rules.probe_interval_s)
+    again = replace(member, is_check_pending=True, deadline=now + rules.probe_interval_s)
     stop = StopProbe(member_id=member.member_id, incarnation=member.incarnation)
     return again, (stop, StartProbe(member_id=member.member_id, incarnation=member.incarnation))
 
 
-def _on_check_failed(member: SupervisedMember, now: float, rules: MemberRules, random_draw: float) -> MemberTransition:
+def _on_health_check_failed(
+    member: SupervisedMember, now: float, rules: MemberRules, random_draw: float
+) -> MemberTransition:
     member = replace(member, failed_checks=member.failed_checks + 1)
     if member.failed_checks < rules.failure_threshold:
         return _enter_degraded(member, now, rules.probe_interval_s)
@@ -581,7 +593,7 @@ def _on_check_failed(member: SupervisedMember, now: float, rules: MemberRules, r
 def _on_unhealthy(
     member: SupervisedMember, reason: str, now: float, rules: MemberRules, random_draw: float
 ) -> MemberTransition:
-    if member.foreign:
+    if member.has_foreign_process:
         return _apply_restart_policy(
             member, f"{reason}; its process is not this cluster's and keeps running", now, rules, random_draw
         )
@@ -594,9 +606,14 @@ def _on_unhealthy(
 def _on_stop_requested(
     member: SupervisedMember, fact: StopRequested, now: float, rules: MemberRules
 ) -> MemberTransition:
-    forced = member.forced or fact.force
+    forced = member.is_stop_forced or fact.force
     member = replace(
-        member, wanted=False, planned=False, forced=forced, afterwards=fact.final_state, has_failed_run=False
+        member,
+        should_run=False,
+        is_restart_planned=False,
+        is_stop_forced=forced,
+        afterwards=fact.final_state,
+        has_failed_run=False,
     )
     match member.state:
         case MemberState.PENDING | MemberState.BACKING_OFF | MemberState.FAILED:
@@ -616,13 +633,13 @@ def _on_stop_requested(
 def _on_replace_requested(
     member: SupervisedMember, fact: ReplaceRequested, now: float, rules: MemberRules
 ) -> MemberTransition:
-    if not member.wanted or member.state not in LIVE_STATES:
+    if not member.should_run or member.state not in LIVE_STATES:
         return member, ()
     if fact.is_by_operator:
         member = _reset_failure_history(member)
     if member.state in {MemberState.DRAINING, MemberState.STOPPING}:
-        return replace(member, planned=True), ()
-    return _take_out_of_service(replace(member, planned=True), fact.reason, now, rules)
+        return replace(member, is_restart_planned=True), ()
+    return _take_out_of_service(replace(member, is_restart_planned=True), fact.reason, now, rules)
 
 
 def _take_out_of_service(
@@ -632,13 +649,15 @@ def _take_out_of_service(
 
     A process that the cluster did not start keeps running.
     """
-    if not member.foreign:
+    if not member.has_foreign_process:
         return _begin_stop(member, reason, now, rules, force=force)
     released = f"{reason}; its process is not this cluster's and keeps running"
-    effects = _build_withdraw_effects(member)
+    effects = _build_out_of_service_effects(member)
     member = _forget_process(member)
-    if member.wanted:
-        return _enter_state(replace(member, planned=False), MemberState.PENDING, released, now, None), effects
+    if member.should_run:
+        return _enter_state(
+            replace(member, is_restart_planned=False), MemberState.PENDING, released, now, None
+        ), effects
     return _enter_state(member, member.afterwards, released, now, None), effects
 
 
@@ -652,7 +671,7 @@ def _begin_stop(
     Only a process that has served and still answers may have requests to finish. A process that hangs is killed at
     once: it would not react to the stop signal.
     """
-    effects = _build_withdraw_effects(member)
+    effects = _build_out_of_service_effects(member)
     answers = member.health not in {Health.TIMEOUT, Health.UNREACHABLE}
     has_served = member.state in HEALTHY_STATES | {MemberState.DEGRADED}
     has_requests = has_served and answers
@@ -662,7 +681,7 @@ def _begin_stop(
         stopping, caused = _kill_process(stopping, now)
     elif has_requests and rules.drain_s > 0:
         stopping = _enter_state(member, MemberState.DRAINING, reason, now, now + rules.drain_s)
-        caused = (_build_idle_watch(member),)
+        caused = (_build_watch_idle_effect(member),)
     else:
         stopping, caused = _send_stop_signal(stopping, now, rules)
     return stopping, (*effects, *caused)
@@ -674,7 +693,7 @@ def _send_stop_signal(member: SupervisedMember, now: float, rules: MemberRules) 
         return _kill_process(member, now)
     asked = replace(member, state=MemberState.STOPPING, deadline=now + rules.shutdown_deadline_s)
     if member.process is None:
-        # Its start is still under way; `_on_spawned` sends the signal.
+        # Its start is still under way; `_on_process_spawned` sends the signal.
         return asked, ()
     return asked, (TerminateProcess(member_id=member.member_id, process=member.process),)
 
@@ -682,8 +701,8 @@ def _send_stop_signal(member: SupervisedMember, now: float, rules: MemberRules) 
 def _kill_process(member: SupervisedMember, now: float) -> MemberTransition:
     """Kill the process group at once, without the stop signal."""
     if member.process is None:
-        return replace(member, deadline=now + KILL_RETRY_S), ()
-    killed = replace(member, state=MemberState.STOPPING, deadline=now + KILL_RETRY_S)
+        return replace(member, deadline=now + KILL_RETRY_DELAY_S), ()
+    killed = replace(member, state=MemberState.STOPPING, deadline=now + KILL_RETRY_DELAY_S)
     return killed, (KillProcess(member_id=member.member_id, process=member.process),)
 
 
@@ -693,7 +712,7 @@ def _build_orphan_cleanup(member: SupervisedMember) -> tuple[Effect, ...]:
         return ()
     # While one process takes the place of another, what the other has started keeps running.
     only = None if strip_successor_suffix(member.member_id) == member.member_id else member.incarnation
-    return (EndOrphans(member_id=member.member_id, incarnation=only, force=member.forced),)
+    return (EndOrphans(member_id=member.member_id, incarnation=only, force=member.is_stop_forced),)
 
 
 # The end of a process: nothing follows, or a new process, at once or after a delay, or the member is given up
@@ -708,8 +727,8 @@ def _on_process_exited(
     reason = fact.reason
     if was_asked:
         reason = member.reason if fact.reason == _SIGTERM_REASON else f"{member.reason}; {fact.reason}"
-    if (member.wanted or rules.is_one_off) and not member.planned and not fact.is_normal:
-        reason = _with_output(reason, fact, was_asked=was_asked)
+    if (member.should_run or rules.is_one_off) and not member.is_restart_planned and not fact.is_normal:
+        reason = _add_output_to_reason(reason, fact, was_asked=was_asked)
     if not was_asked and _has_daemonized(member, fact, now, rules):
         # Without the end of the daemon, each restart would leave one more.
         reason = f"{reason}, and left {fact.leftover_process} running: it has to stay in the foreground"
@@ -717,13 +736,21 @@ def _on_process_exited(
             replace(member, state=MemberState.STARTING), reason, now, rules, random_draw
         )
         return after, (*effects, *_build_orphan_cleanup(member))
-    if rules.is_one_off and fact.code is None and not fact.is_normal and not was_asked and not member.foreign:
+    if (
+        rules.is_one_off
+        and fact.code is None
+        and not fact.is_normal
+        and not was_asked
+        and not member.has_foreign_process
+    ):
         # Others wait for its result.
-        member = replace(member, planned=True, reason="the exit code of its last run was lost with its supervisor")
+        member = replace(
+            member, is_restart_planned=True, reason="the exit code of its last run was lost with its supervisor"
+        )
     return _apply_restart_policy(member, reason, now, rules, random_draw, is_normal=fact.is_normal and not was_asked)
 
 
-def _with_output(reason: str, fact: ProcessExited, *, was_asked: bool) -> str:
+def _add_output_to_reason(reason: str, fact: ProcessExited, *, was_asked: bool) -> str:
     """Return the reason for a process's exit, combined with its error line or its last output.
 
     The error comes first, because an operator needs that most.
@@ -736,7 +763,13 @@ def _with_output(reason: str, fact: ProcessExited, *, was_asked: bool) -> str:
 def _has_daemonized(member: SupervisedMember, fact: ProcessExited, now: float, rules: MemberRules) -> bool:
     """Return whether a process exited normally soon after its start, and left a daemon in the background."""
     is_new = member.state is MemberState.STARTING or now < member.since + rules.startup_deadline_s
-    return bool(fact.leftover_process) and fact.is_normal and is_new and member.wanted and not member.planned
+    return (
+        bool(fact.leftover_process)
+        and fact.is_normal
+        and is_new
+        and member.should_run
+        and not member.is_restart_planned
+    )
 
 
 def _apply_restart_policy(
@@ -749,16 +782,16 @@ def _apply_restart_policy(
     is_normal: bool = False,
 ) -> MemberTransition:
     """Handle the end of a member's process by restarting or stopping the member, per its restart type."""
-    effects = _build_withdraw_effects(member)
-    if not member.wanted:
+    effects = _build_out_of_service_effects(member)
+    if not member.should_run:
         stopped = _enter_state(_forget_process(member), member.afterwards, reason, now, None)
         return stopped, (*effects, *_build_orphan_cleanup(member))
-    if member.planned:
-        ended = replace(_forget_process(member), planned=False)
+    if member.is_restart_planned:
+        ended = replace(_forget_process(member), is_restart_planned=False)
         return _enter_state(ended, MemberState.PENDING, member.reason, now, None), effects
     if rules.restart is RestartType.TEMPORARY or (rules.restart is RestartType.TRANSIENT and is_normal):
         done = f"{reason}; not restarted, because its restart type is {rules.restart.value}"
-        ended = replace(_forget_process(member), wanted=False, completed=is_normal)
+        ended = replace(_forget_process(member), should_run=False, completed=is_normal)
         if not is_normal:
             ended = replace(ended, cause=reason, failed_at=now, has_failed_run=True)
         stopped = _enter_state(ended, MemberState.STOPPED, done, now, None)
@@ -770,7 +803,7 @@ def _apply_restart_policy(
 def _restart_or_give_up(
     member: SupervisedMember, reason: str, now: float, rules: MemberRules, random_draw: float
 ) -> MemberTransition:
-    failures = member.failures + 1
+    failures = member.consecutive_failures + 1
     failed_starts = (
         0 if member.state in HEALTHY_STATES else member.failed_starts + (member.state is MemberState.STARTING)
     )
@@ -778,7 +811,7 @@ def _restart_or_give_up(
         _forget_process(member),
         cause=reason,
         failed_at=now,
-        failures=failures,
+        consecutive_failures=failures,
         failing_since=now if member.failing_since is None else member.failing_since,
         failed_starts=failed_starts,
     )
@@ -786,7 +819,7 @@ def _restart_or_give_up(
         given_up = f"{reason}; given up after {failed_starts} failed starts in a row"
         notice = MemberGaveUp(member_id=member.member_id, reason=given_up)
         return _enter_state(ended, MemberState.FAILED, given_up, now, None), (notice,)
-    due = RestartDue(member_id=member.member_id, reason=reason)
+    due = MemberRestartDue(member_id=member.member_id, reason=reason)
     delay_s = rules.backoff.compute_delay_s(failures, derive_random_for_name(random_draw, member.member_id))
     if delay_s == 0.0:
         return _enter_state(ended, MemberState.PENDING, f"{reason}; restarted", now, None), (due,)
@@ -802,11 +835,11 @@ def _on_deadline_passed(
 ) -> MemberTransition:
     match member.state:
         case MemberState.STARTING:
-            return _on_start_overdue(member, now, rules, random_draw)
+            return _on_startup_timeout(member, now, rules, random_draw)
         case MemberState.SERVING | MemberState.DRAINED:
-            if _is_stuck(member, now, rules):
-                return _on_stuck(member, now, rules, random_draw)
-            return _mark_due_if_too_old(member, now, rules), ()
+            if _is_busy_for_too_long(member, now, rules):
+                return _on_busy_for_too_long(member, now, rules, random_draw)
+            return _mark_for_recycling_if_old(member, now, rules), ()
         case MemberState.DEGRADED:
             return _on_degraded_deadline(member, now, rules, random_draw)
         case MemberState.DRAINING:
@@ -816,7 +849,7 @@ def _on_deadline_passed(
             late = replace(member, deadline=None)
             return _kill_process(late, now)
         case MemberState.BACKING_OFF:
-            reason = f"{member.cause}; restarted after failure {member.failures} in a row"
+            reason = f"{member.cause}; restarted after failure {member.consecutive_failures} in a row"
             return _enter_state(member, MemberState.PENDING, reason, now, None), ()
         case MemberState.PENDING | MemberState.STOPPED | MemberState.FAILED:
             return replace(member, deadline=None), ()
@@ -845,11 +878,11 @@ def resume_member(
     """
     member = replace(_reset_failures_if_stable(member, now, rules), idle_watched=False)
     if member.state not in LIVE_STATES:
-        orphan_cleanup = _build_orphan_cleanup(member) if not member.wanted and not member.completed else ()
-        return member, (*(_build_withdraw_effects(member) if member.port is not None else ()), *orphan_cleanup)
-    if member.is_deferred:
+        orphan_cleanup = _build_orphan_cleanup(member) if not member.should_run and not member.completed else ()
+        return member, (*(_build_out_of_service_effects(member) if member.port is not None else ()), *orphan_cleanup)
+    if member.is_start_deferred:
         return member, (SpawnProcess(member_id=member.member_id, incarnation=member.incarnation),)
-    if member.process is None and not member.foreign:
+    if member.process is None and not member.has_foreign_process:
         lost = SpawnFailed(incarnation=member.incarnation, reason="its supervisor ended while starting it")
         return _on_spawn_failed(member, lost, now, rules, random_draw)
     if member.process is not None and not is_alive:
@@ -870,14 +903,14 @@ def _build_resume_effects(member: SupervisedMember, rules: MemberRules) -> tuple
         case MemberState.SERVING:
             return (*probe, *_build_register_effects(member))
         case MemberState.DRAINED:
-            return (*_build_deregister_effects(member), *probe, _build_idle_watch(member))
+            return (*_build_deregister_effects(member), *probe, _build_watch_idle_effect(member))
         case MemberState.DRAINING:
-            return (*_build_withdraw_effects(member), _build_idle_watch(member))
+            return (*_build_out_of_service_effects(member), _build_watch_idle_effect(member))
         case MemberState.STOPPING if member.process is not None:
             asked: Effect = TerminateProcess(member_id=member.member_id, process=member.process)
-            uses_stop_signal = rules.shutdown_deadline_s > 0 and not member.forced
+            uses_stop_signal = rules.shutdown_deadline_s > 0 and not member.is_stop_forced
             end = asked if uses_stop_signal else KillProcess(member_id=member.member_id, process=member.process)
-            return (*_build_withdraw_effects(member), end)
+            return (*_build_out_of_service_effects(member), end)
         case MemberState.DEGRADED:
             return (*_build_deregister_effects(member), *probe)
         case _:

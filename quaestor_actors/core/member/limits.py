@@ -14,7 +14,7 @@ from typing import Final
 
 from quaestor_actors.core.spec import BYTES_PER_MEGABYTE
 
-LAUNCHER_GROUP: Final = "quaestor-launcher"
+LAUNCHER_CGROUP_NAME: Final = "quaestor-launcher"
 """The name of the cgroup for the launcher, its actors, and members without limits.
 
 The cgroups of the other members are its siblings.
@@ -28,8 +28,8 @@ _CPU_PERIOD_US: Final = 100_000
 
 In each period a cgroup gets its quota of CPU time, and then waits.
 """
-_MAX_LABEL_LENGTH: Final = 100
-_GROUP_NAME_PATTERN: Final = re.compile(
+_MAX_MEMBER_LABEL_LENGTH: Final = 100
+_CGROUP_NAME_PATTERN: Final = re.compile(
     r"member-.*-(?P<cluster>[0-9a-f]{8})-[0-9a-f]{8}-m(?P<memory>[0-9]+)-c(?P<quota>[0-9]+)"
 )
 
@@ -54,23 +54,23 @@ class CgroupLimits:
     """
 
     memory_bytes: int = 0
-    quota_us: int = 0
+    cpu_quota_us: int = 0
 
     @classmethod
     def from_spec_values(cls, memory_bytes: int | None, cpus: float | None) -> CgroupLimits:
         """Return the cgroup limits for an agent's configured memory limit and number of CPUs."""
-        return cls(memory_bytes=memory_bytes or 0, quota_us=round((cpus or 0) * _CPU_PERIOD_US))
+        return cls(memory_bytes=memory_bytes or 0, cpu_quota_us=round((cpus or 0) * _CPU_PERIOD_US))
 
     @property
     def controllers(self) -> tuple[CgroupController, ...]:
         """The controllers that these limits need."""
-        values = {CgroupController.MEMORY: self.memory_bytes, CgroupController.CPU: self.quota_us}
+        values = {CgroupController.MEMORY: self.memory_bytes, CgroupController.CPU: self.cpu_quota_us}
         return tuple(controller for controller, value in values.items() if value)
 
     def build_control_files(self, controller: CgroupController) -> dict[str, str]:
         """Return the contents of the cgroup files that enforce one controller's limit, by file name."""
         if controller is CgroupController.CPU:
-            return {"cpu.max": f"{self.quota_us} {_CPU_PERIOD_US}"}
+            return {"cpu.max": f"{self.cpu_quota_us} {_CPU_PERIOD_US}"}
         return {
             "memory.max": str(self.memory_bytes),
             # By default the kernel kills only the largest process, and the member keeps running without it.
@@ -89,17 +89,17 @@ def build_cgroup_name(limits: CgroupLimits, *, cluster: str, member: str, enviro
         member: its name, for people who list the groups.
         environment_tag: tells this process from the member's others, such as its successor.
     """
-    label = re.sub(r"[^A-Za-z0-9_]", "-", member)[-_MAX_LABEL_LENGTH:]
+    label = re.sub(r"[^A-Za-z0-9_]", "-", member)[-_MAX_MEMBER_LABEL_LENGTH:]
     digests = f"{_compute_digest(cluster)}-{_compute_digest(environment_tag)}"
-    return f"member-{label}-{digests}-m{limits.memory_bytes}-c{limits.quota_us}"
+    return f"member-{label}-{digests}-m{limits.memory_bytes}-c{limits.cpu_quota_us}"
 
 
 def parse_cgroup_name(name: str, *, cluster: str) -> CgroupLimits | None:
     """Return the limits encoded in a cgroup's name, or None if it is not for a member of this cluster."""
-    found = _GROUP_NAME_PATTERN.fullmatch(name)
+    found = _CGROUP_NAME_PATTERN.fullmatch(name)
     if found is None or found["cluster"] != _compute_digest(cluster):
         return None
-    return CgroupLimits(memory_bytes=int(found["memory"]), quota_us=int(found["quota"]))
+    return CgroupLimits(memory_bytes=int(found["memory"]), cpu_quota_us=int(found["quota"]))
 
 
 def _compute_digest(text: str) -> str:

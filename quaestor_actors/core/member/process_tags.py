@@ -27,7 +27,7 @@ def compute_rlimit_tag(pid: int, environment_tag: str) -> int:
     return zlib.crc32(environment_tag.encode(errors="replace")) << _PID_BITS | pid
 
 
-def is_tag_of_process(rlimit_tag: int, pid: int) -> bool:
+def is_rlimit_tag_of_pid(rlimit_tag: int, pid: int) -> bool:
     """Return whether an rlimit tag, which identifies a member's main process, encodes this pid."""
     return rlimit_tag & ((1 << _PID_BITS) - 1) == pid
 
@@ -58,7 +58,7 @@ class TaggedProcess:
     command: tuple[bytes, ...]
 
     @property
-    def is_member(self) -> bool:
+    def is_members_main_process(self) -> bool:
         """Whether this is a member's main process, and not a descendant that has inherited its tags."""
         return self.rlimit_tag == compute_rlimit_tag(self.process.pid, self.environment_tag)
 
@@ -85,13 +85,15 @@ def select_member_processes(processes: Iterable[TaggedProcess]) -> list[TaggedPr
     started = [
         each
         for each in by_age
-        if each.is_member or (each.environment_tag not in rlimit_tagged and oldest[each.environment_tag] is each)
+        if each.is_members_main_process
+        or (each.environment_tag not in rlimit_tagged and oldest[each.environment_tag] is each)
     ]
-    latest = {_get_member_key(each): each for each in started}
+    latest = {_get_member_part_of_tag(each): each for each in started}
     return [
         each
         for each in started
-        if each.is_member or _normalize_command(each) == _normalize_command(latest[_get_member_key(each)])
+        if each.is_members_main_process
+        or _normalize_command(each) == _normalize_command(latest[_get_member_part_of_tag(each)])
     ]
 
 
@@ -105,7 +107,7 @@ def parse_agent_and_member(environment_tag: str) -> tuple[str, str]:
     return (parts[1], parts[2]) if parts else ("", "")
 
 
-def _get_member_key(each: TaggedProcess) -> str:
+def _get_member_part_of_tag(each: TaggedProcess) -> str:
     return each.environment_tag.rsplit(" ", 2)[0]
 
 

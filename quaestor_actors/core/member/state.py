@@ -37,7 +37,7 @@ class MemberRules:
     shutdown_deadline_s: float = 45.0
     drain_s: float = 0.0
     startup_retries: int = 25
-    waits_for_hosts: bool = False
+    needs_other_hosts_to_serve: bool = False
     """Whether a member can serve only together with members on other hosts.
 
     If so, a late start does not count as failed.
@@ -56,7 +56,7 @@ class MemberRules:
     restart: RestartType = RestartType.PERMANENT
     backoff: Backoff = field(default_factory=Backoff)
     recycling_interval_s: float = 0.0
-    recycling_bytes: int = 0
+    recycling_memory_bytes: int = 0
     strategy: Strategy = Strategy.ONE_FOR_ONE
     intensity: Intensity | None = None
     auto_shutdown: AutoShutdown = AutoShutdown.NEVER
@@ -71,9 +71,9 @@ class MemberRules:
 
     A successor serves before the old process ends. With 0, members get no successors.
     """
-    settle_s: float = 0.0
+    settle_time_s: float = 0.0
     """How long the first member with a changed specification must serve before the others follow."""
-    offer_limit_s: float | None = None
+    balancer_offer_timeout_s: float | None = None
     """The maximum seconds to wait until the balancers offer a new process, or None if they are not asked.
 
     They are not asked if no balancer gets these members.
@@ -102,11 +102,11 @@ class SupervisedMember:
     since: float = 0.0
     incarnation: int = 0
     """The number of the current process; counts every process that was started for this member."""
-    retired: int = 0
+    retired_incarnation: int = 0
     """The last incarnation of an earlier member with the same name that was removed from the configuration."""
     process: ProcessId | None = None
     port: int | None = None
-    foreign: bool = False
+    has_foreign_process: bool = False
     """Whether the member uses a process that the cluster found on its port, and did not start.
 
     The cluster never ends such a process.
@@ -115,11 +115,11 @@ class SupervisedMember:
     """The fingerprint of the `LaunchSpec` from which the current process was started."""
     configured: bool = True
     """Whether the member is in the configuration. If not, it stops, and is then forgotten."""
-    wanted: bool = True
+    should_run: bool = True
     """Whether the member should have a process. If so, a new process follows the end of the current one."""
-    planned: bool = False
+    is_restart_planned: bool = False
     """Whether the current process is replaced on purpose, so that its end is no failure."""
-    forced: bool = False
+    is_stop_forced: bool = False
     """Whether the member's stop is forced, so that its process is killed without the stop signal.
 
     That also applies to a process that is not known yet.
@@ -137,7 +137,7 @@ class SupervisedMember:
     """Why the last process ended unexpectedly."""
     failed_at: float | None = None
     """When the last process ended unexpectedly."""
-    failures: int = 0
+    consecutive_failures: int = 0
     """The number of unexpected ends in a row. It sets the backoff; a stable period of serving clears it."""
     failing_since: float | None = None
     """The time of the first of the member's consecutive failures, or None if it has none."""
@@ -154,7 +154,7 @@ class SupervisedMember:
 
     It is also None if the member does not serve.
     """
-    check_pending: bool = False
+    is_check_pending: bool = False
     """Whether a new health check was requested after the last result was acted on."""
     deadline: float | None = None
     """The time at which the member's current state times out, or None if it does not.
@@ -168,7 +168,7 @@ class SupervisedMember:
     idle_watched: bool = False
     """Whether the supervisor has asked to be told when the current process becomes idle.
 
-    The answer is a `BecameIdle`.
+    The answer is a `ProcessBecameIdle`.
     """
     has_failed_run: bool = False
     """Whether the member is stopped because its process has failed, and its restart type is `temporary`."""
@@ -176,26 +176,33 @@ class SupervisedMember:
     @property
     def restarts(self) -> int:
         """How many processes have replaced an earlier one since the member was created."""
-        return max(0, self.incarnation - self.retired - 1)
+        return max(0, self.incarnation - self.retired_incarnation - 1)
 
     @property
     def is_stopped_by_operator(self) -> bool:
         """Whether the member was told to stop, and has neither done its work nor failed."""
         has_ended_itself = self.completed or self.has_failed_run
-        return self.configured and not self.wanted and self.afterwards is MemberState.STOPPED and not has_ended_itself
+        return (
+            self.configured and not self.should_run and self.afterwards is MemberState.STOPPED and not has_ended_itself
+        )
 
     @property
-    def is_deferred(self) -> bool:
+    def is_start_deferred(self) -> bool:
         """Whether the member's start is waiting for something, such as a port, before its process is spawned.
 
         `SupervisedMember.check` says what it waits for.
         """
-        return self.state is MemberState.STARTING and self.process is None and not self.foreign and bool(self.check)
+        return (
+            self.state is MemberState.STARTING
+            and self.process is None
+            and not self.has_foreign_process
+            and bool(self.check)
+        )
 
     @property
     def pid(self) -> int | None:
         """The pid of the member's process, or None if it has none or a foreign one does not serve yet."""
-        is_unverified = self.foreign and self.state is MemberState.STARTING
+        is_unverified = self.has_foreign_process and self.state is MemberState.STARTING
         return None if self.process is None or is_unverified else self.process.pid
 
 
@@ -215,10 +222,10 @@ def strip_successor_suffix(member_id: str) -> str:
 HEALTHY_STATES = frozenset({MemberState.SERVING, MemberState.DRAINED})
 """States of a healthy member."""
 
-CHECKED_STATES = HEALTHY_STATES | {MemberState.STARTING, MemberState.DEGRADED}
+HEALTH_CHECKED_STATES = HEALTHY_STATES | {MemberState.STARTING, MemberState.DEGRADED}
 """States in which the health of a member is checked."""
 
-LIVE_STATES = CHECKED_STATES | {MemberState.DRAINING, MemberState.STOPPING}
+LIVE_STATES = HEALTH_CHECKED_STATES | {MemberState.DRAINING, MemberState.STOPPING}
 """The states in which a member has a process, or is just getting one."""
 
 TERMINAL_STATES = frozenset({MemberState.STOPPED, MemberState.FAILED})
@@ -298,12 +305,12 @@ class ForeignProcessFound:
     process: ProcessId | None
     """The foreign process on the port, or None if it belongs to another user."""
     port: int
-    holder: str
+    process_description: str
     """A readable description of the foreign process that listens on the port."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PortHeld:
+class PortHeldByMember:
     """The event that a member's start must wait, because another member of this cluster has its port.
 
     The start follows when the port is free.
@@ -311,13 +318,13 @@ class PortHeld:
 
     incarnation: int
     port: int
-    holder: str
+    holding_member: str
     """The name of the member that has the port."""
 
     @property
     def reason(self) -> str:
         """The readable reason why the member's start waits, which names the port and its holder."""
-        return f"waits for port {self.port}, which {self.holder} has"
+        return f"waits for port {self.port}, which {self.holding_member} has"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -331,7 +338,7 @@ class StartDeferred:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CompletedElsewhere:
+class CompletedOnOtherHost:
     """The event that a one-off step needs no process here, because another host has completed it."""
 
     incarnation: int
@@ -377,7 +384,7 @@ class HealthReported:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class BecameIdle:
+class ProcessBecameIdle:
     """The event that a member's process is no longer working on any request, as far as can be known."""
 
     incarnation: int
@@ -415,13 +422,13 @@ Fact = (
     | RulesChanged
     | ProcessSpawned
     | ForeignProcessFound
-    | PortHeld
+    | PortHeldByMember
     | StartDeferred
-    | CompletedElsewhere
+    | CompletedOnOtherHost
     | SpawnFailed
     | ProcessExited
     | HealthReported
-    | BecameIdle
+    | ProcessBecameIdle
     | MemoryMeasured
     | CpuWaitMeasured
     | DeadlinePassed
@@ -469,7 +476,7 @@ class EndOrphans:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SwitchProcesses:
+class PromoteSuccessor:
     """The effect that makes a member's successor its main process.
 
     The previous process is its second process until it ends.
@@ -496,7 +503,7 @@ class StopProbe:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WatchIdle:
-    """The effect that asks for one `BecameIdle` event when a member's process has no running requests."""
+    """The effect that asks for one `ProcessBecameIdle` event when a member's process has no running requests."""
 
     member_id: str
     incarnation: int
@@ -521,7 +528,7 @@ class DeregisterMember:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RestartDue:
+class MemberRestartDue:
     """A notice to the agent that a member has ended unexpectedly, and will restart."""
 
     member_id: str
@@ -549,14 +556,14 @@ Effect = (
     | TerminateProcess
     | KillProcess
     | EndOrphans
-    | SwitchProcesses
+    | PromoteSuccessor
     | StartProbe
     | StopProbe
     | WatchIdle
     | RegisterMember
     | DeregisterMember
 )
-AgentNotice = RestartDue | MemberGaveUp | MemberDone
+AgentNotice = MemberRestartDue | MemberGaveUp | MemberDone
 """What a member's state machine reports to that of its agent."""
 
 MemberTransition = tuple[SupervisedMember, tuple[Effect | AgentNotice, ...]]

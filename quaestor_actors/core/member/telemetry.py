@@ -12,24 +12,24 @@ from urllib.parse import quote
 
 from quaestor_actors.core.member.process_tags import parse_agent_and_member
 
-ATTRIBUTES_VARIABLE: Final = "OTEL_RESOURCE_ATTRIBUTES"
-SERVICE_VARIABLE: Final = "OTEL_SERVICE_NAME"
+OTEL_ATTRIBUTES_VARIABLE: Final = "OTEL_RESOURCE_ATTRIBUTES"
+OTEL_SERVICE_NAME_VARIABLE: Final = "OTEL_SERVICE_NAME"
 """The environment variable that holds OpenTelemetry's service name.
 
 It takes precedence over the attribute `service.name`.
 """
-EXCLUDED_VARIABLE: Final = "OTEL_PYTHON_GRPC_EXCLUDED_SERVICES"
+OTEL_EXCLUDED_SERVICES_VARIABLE: Final = "OTEL_PYTHON_GRPC_EXCLUDED_SERVICES"
 
 _SERVICE_ATTRIBUTE: Final = "service.name"
 _MEMBER_ATTRIBUTE: Final = "quaestor.member"
-_OWN_ATTRIBUTES: Final = (
+_MEMBER_RESOURCE_ATTRIBUTES: Final = (
     "service.namespace",
     "service.instance.id",
     "host.name",
     _MEMBER_ATTRIBUTE,
     "quaestor.incarnation",
 )
-_EXCLUDED_SERVICES: Final = (
+_UNTRACED_SERVICES: Final = (
     "grpc.health.v1.Health",
     "Quaestor.LoadReporting.LoadReportingGrpc",
     "xds.service.orca.v3.OpenRcaService",
@@ -59,18 +59,22 @@ def build_telemetry_variables(
     agent, member = parse_agent_and_member(of_member)
     if not member:
         return {}
-    given = environment.get(ATTRIBUTES_VARIABLE, "")
+    given = environment.get(OTEL_ATTRIBUTES_VARIABLE, "")
     known = {item.partition("=")[0].strip() for item in given.split(",")}
     values = (directory.rpartition("/")[2], instance, host, member, of_member.rsplit(" ", 2)[1])
-    own = [f"{key}={quote(value)}" for key, value in zip(_OWN_ATTRIBUTES, values, strict=True) if key not in known]
-    excluded = environment.get(EXCLUDED_VARIABLE, "").split(",")
+    own = [
+        f"{key}={quote(value)}"
+        for key, value in zip(_MEMBER_RESOURCE_ATTRIBUTES, values, strict=True)
+        if key not in known
+    ]
+    excluded = environment.get(OTEL_EXCLUDED_SERVICES_VARIABLE, "").split(",")
     named = {
-        ATTRIBUTES_VARIABLE: ",".join([given, *own] if given else own),
-        EXCLUDED_VARIABLE: ",".join(filter(None, dict.fromkeys((*excluded, *_EXCLUDED_SERVICES)))),
+        OTEL_ATTRIBUTES_VARIABLE: ",".join([given, *own] if given else own),
+        OTEL_EXCLUDED_SERVICES_VARIABLE: ",".join(filter(None, dict.fromkeys((*excluded, *_UNTRACED_SERVICES)))),
     }
     # An empty variable counts as unset.
-    if _SERVICE_ATTRIBUTE not in known and not environment.get(SERVICE_VARIABLE):
-        named[SERVICE_VARIABLE] = agent
+    if _SERVICE_ATTRIBUTE not in known and not environment.get(OTEL_SERVICE_NAME_VARIABLE):
+        named[OTEL_SERVICE_NAME_VARIABLE] = agent
     return named
 
 
@@ -79,9 +83,13 @@ def strip_member_attributes(environment: Mapping[str, str]) -> Mapping[str, str]
 
     That member may be one that has launched this cluster.
     """
-    items = environment.get(ATTRIBUTES_VARIABLE, "").split(",")
+    items = environment.get(OTEL_ATTRIBUTES_VARIABLE, "").split(",")
     if not any(item.startswith(f"{_MEMBER_ATTRIBUTE}=") for item in items):
         return environment
-    left = ",".join(item for item in items if item.partition("=")[0].strip() not in _OWN_ATTRIBUTES)
-    others = {key: value for key, value in environment.items() if key not in {ATTRIBUTES_VARIABLE, SERVICE_VARIABLE}}
-    return {**others, ATTRIBUTES_VARIABLE: left} if left else others
+    left = ",".join(item for item in items if item.partition("=")[0].strip() not in _MEMBER_RESOURCE_ATTRIBUTES)
+    others = {
+        key: value
+        for key, value in environment.items()
+        if key not in {OTEL_ATTRIBUTES_VARIABLE, OTEL_SERVICE_NAME_VARIABLE}
+    }
+    return {**others, OTEL_ATTRIBUTES_VARIABLE: left} if left else others

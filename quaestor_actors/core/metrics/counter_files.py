@@ -12,22 +12,22 @@ from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
-class Buckets:
+class HistogramBuckets:
     """The upper bounds of a histogram, in seconds, ascending. One more bucket holds longer durations."""
 
     bounds_s: tuple[float, ...]
 
     @property
-    def size(self) -> int:
+    def slot_count(self) -> int:
         """The number of counters that a histogram needs: one for each bucket, and one for the sum of durations."""
         return len(self.bounds_s) + 2
 
-    def find_slot(self, duration_s: float) -> int:
+    def find_bucket_index(self, duration_s: float) -> int:
         """Return the position of the bucket for a duration. A bound belongs to the bucket below it."""
         return bisect_left(self.bounds_s, duration_s)
 
     @property
-    def sum_slot(self) -> int:
+    def sum_index(self) -> int:
         """The index of the counter that holds the sum of all durations, after the buckets' counters."""
         return len(self.bounds_s) + 1
 
@@ -37,19 +37,21 @@ class Buckets:
         Counters that are missing in `values` count as 0.
         """
         total, totals = 0.0, []
-        for slot in range(self.sum_slot):
+        for slot in range(self.sum_index):
             total += values[slot] if slot < len(values) else 0.0
             totals.append(total)
         return totals
 
 
-PROBE_BUCKETS = Buckets((0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0))
+PROBE_LATENCY_BUCKETS = HistogramBuckets((0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0))
 """The histogram buckets for the duration of health checks.
 
 They range from an idle service on the same machine to beyond the usual deadline.
 """
 
-DISCOVER_BUCKETS = Buckets((0.00005, 0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.1, 0.5, 1.0))
+DISCOVER_LATENCY_BUCKETS = HistogramBuckets(
+    (0.00005, 0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.1, 0.5, 1.0)
+)
 """The histogram buckets for the time that the balancer takes to answer.
 
 An answer takes as long as an empty call, except for the first ones after the balancer's start.
@@ -58,16 +60,16 @@ An answer takes as long as an empty call, except for the first ones after the ba
 COUNTER_FILE_SUFFIX = ".tally"
 """The suffix of the counter files."""
 
-COUNTED_METHODS = ("DiscoverServices", "DiscoverTopServices")
+COUNTED_RPC_METHODS = ("DiscoverServices", "DiscoverTopServices")
 """The gRPC methods of the balancer whose calls are counted, in the order of their counters.
 
 Each method has a histogram and a count of empty answers.
 """
 
-EMPTY_ANSWERS_SLOT = DISCOVER_BUCKETS.size
+EMPTY_ANSWER_COUNTER_INDEX = DISCOVER_LATENCY_BUCKETS.slot_count
 """The index of the counter of empty answers among the counters of one gRPC method."""
 
-SLOTS_PER_METHOD = DISCOVER_BUCKETS.size + 1
+COUNTERS_PER_RPC_METHOD = DISCOVER_LATENCY_BUCKETS.slot_count + 1
 """The number of counters that each gRPC method of the balancer has in the counter file."""
 
 

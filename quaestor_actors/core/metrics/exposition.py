@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from quaestor_actors.core.metrics.counter_files import Buckets
+from quaestor_actors.core.metrics.counter_files import HistogramBuckets
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -45,12 +45,14 @@ class MetricFamily:
     samples: Sequence[MetricSample]
 
 
-def build_histogram_samples(labels: Labels, buckets: Buckets, values: Sequence[float]) -> Iterator[MetricSample]:
+def build_histogram_samples(
+    labels: Labels, buckets: HistogramBuckets, values: Sequence[float]
+) -> Iterator[MetricSample]:
     """Yield the Prometheus samples of one histogram, computed from its stored counters."""
     cumulated = buckets.compute_cumulative_counts(values)
     for bound, count in zip((*buckets.bounds_s, math.inf), cumulated, strict=True):
         yield MetricSample((*labels, ("le", _format_number(bound))), count, "_bucket")
-    total_s = values[buckets.sum_slot] if buckets.sum_slot < len(values) else 0.0
+    total_s = values[buckets.sum_index] if buckets.sum_index < len(values) else 0.0
     yield MetricSample(labels, total_s, "_sum")
     yield MetricSample(labels, cumulated[-1], "_count")
 

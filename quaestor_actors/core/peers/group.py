@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 HOST_LOST_REASON = "its host, or the connection from there to etcd, was lost"
 """The reason that is given when a membership or term ends and no peers daemon has reported why."""
-RESTORE_CANDIDATE = "quaestor restore"
+RESTORE_CANDIDATE_NAME = "quaestor restore"
 """The candidate name under which `quaestor restore` takes part in a group's leader election."""
 
 
@@ -64,7 +64,7 @@ class GroupState:
     hand_over: HandOverRequest | None = None
     leader_change_reason: str = ""
     """The reason of the last change of leader."""
-    leader_changes: int = 0
+    leader_change_count: int = 0
 
     @property
     def token(self) -> int:
@@ -75,7 +75,9 @@ class GroupState:
     def is_being_restored(self) -> bool:
         """Whether a restore from a backup holds the group's leadership, so that no member leads."""
         return (
-            self.leader is not None and self.leader.value == RESTORE_CANDIDATE and RESTORE_CANDIDATE not in self.members
+            self.leader is not None
+            and self.leader.value == RESTORE_CANDIDATE_NAME
+            and RESTORE_CANDIDATE_NAME not in self.members
         )
 
 
@@ -108,7 +110,7 @@ def apply_group_events(
         events: the changes, in their order.
         is_initial_snapshot: the events are the whole content, which was unknown before, so a leader is not a new one.
     """
-    after, concerned, reasons = _fold_events(group, events)
+    after, concerned, reasons = _apply_key_events(group, events)
     leaders = {each.value: None for each in (group.leader, after.leader) if each is not None}
     known, members = group.members, after.members
     changed = [name for name in concerned if name in members and members[name] is not known.get(name)]
@@ -124,12 +126,12 @@ def apply_group_events(
         return after, change
     previous = "" if group.leader is None else group.leader.value
     why = f"{previous}: {reasons.get(previous, HOST_LOST_REASON)}" if previous else "it is the first that may lead"
-    return replace(after, leader_change_reason=why, leader_changes=group.leader_changes + 1), replace(
+    return replace(after, leader_change_reason=why, leader_change_count=group.leader_change_count + 1), replace(
         change, leader_change_reason=why
     )
 
 
-def _fold_events(
+def _apply_key_events(
     group: GroupState, events: Iterable[KeyValue | Deleted]
 ) -> tuple[GroupState, dict[str, None], dict[str, str]]:
     """Return the group after the events, the affected identifiers, and the reasons why keys were deleted."""
@@ -139,20 +141,20 @@ def _fold_events(
     for event in events:
         entry = event if isinstance(event, KeyValue) else None
         match keys.parse_group_key(event.key):
-            case GroupKey(part=GroupKeyKind.MEMBERS, name=name):
+            case GroupKey(kind=GroupKeyKind.MEMBERS, name=name):
                 known = members.get(name)
                 member = None if entry is None else _decode_member(name, entry, known)
                 if member is not known:
                     _set_or_delete(members, name, member)
                     concerned[name] = None
-            case GroupKey(part=GroupKeyKind.LEADER):
+            case GroupKey(kind=GroupKeyKind.LEADER):
                 previous = candidates.get(event.key)
                 if entry != previous:
                     _set_or_delete(candidates, event.key, entry)
                     concerned |= {each.value: None for each in (previous, entry) if each is not None}
-            case GroupKey(part=GroupKeyKind.HAND_OVER):
+            case GroupKey(kind=GroupKeyKind.HAND_OVER):
                 hand_over = None if entry is None else _decode_hand_over(entry.value)
-            case GroupKey(part=GroupKeyKind.WHY) if entry is not None:
+            case GroupKey(kind=GroupKeyKind.WHY) if entry is not None:
                 reasons |= _decode_end_reason(entry.value)
     leader = min(candidates.values(), key=attrgetter("create_revision"), default=None)
     after = replace(group, members=members, candidates=candidates, leader=leader, hand_over=hand_over)

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 
 from quaestor_actors.cluster.snapshot_states import EtcdHostState
 
-MISSES_UNTIL_LOST = 2
+MISSED_CHECKS_UNTIL_HOST_LOST = 2
 """The number of missed answers after which a host is lost. On a busy machine, one may come too late."""
 
 
@@ -18,12 +18,12 @@ class WatchedHost:
     """The state of the host, or None if the host has not been checked often enough."""
     since: float | None = None
     """The Unix time at which the host entered its state, or None before the first check."""
-    misses: int = 0
+    missed_checks: int = 0
 
 
 def record_host_check(known: WatchedHost, answer: EtcdHostState, now: float) -> WatchedHost:
     """Return a host's state, updated with the result of one more check."""
-    misses = known.misses + 1 if answer is EtcdHostState.LOST else 0
-    if answer is known.state or 0 < misses < MISSES_UNTIL_LOST:
-        return replace(known, misses=misses)
-    return WatchedHost(state=answer, since=None if known.state is None else now, misses=misses)
+    misses = known.missed_checks + 1 if answer is EtcdHostState.LOST else 0
+    if answer is known.state or 0 < misses < MISSED_CHECKS_UNTIL_HOST_LOST:
+        return replace(known, missed_checks=misses)
+    return WatchedHost(state=answer, since=None if known.state is None else now, missed_checks=misses)

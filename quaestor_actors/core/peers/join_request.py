@@ -22,22 +22,24 @@ MAX_METADATA_BYTES = 65_536
 """The size limit of a member's metadata. Every peers daemon holds that of all members in memory."""
 MAX_METADATA_DEPTH = 50
 """The deepest nesting of objects and lists that the metadata may have."""
-MAX_SERVICES = 40
+MAX_SERVICES_PER_MEMBER = 40
 """The maximum number of services of one group member.
 
 A change of all of them must fit into one transaction.
 """
 MAX_NAME_BYTES = 512
 ETCD_PORT = 2379
-DEFAULT_PORT = 7170
+DEFAULT_PEERS_DAEMON_PORT = 7170
 """The port at which a peers daemon listens for the daemons of other hosts."""
-MAX_HOSTS = 9
+MAX_ETCD_HOSTS = 9
 """The maximum number of hosts that run one etcd together.
 
 Each write waits for a majority, so more hosts are slower, and hardly safer.
 """
 _HIGHEST_PORT = 65535
-_ENDPOINT = re.compile(r"(?:\[(?P<address>[0-9A-Fa-f:.%\w]+)\]|(?P<name>[^\[\]:/\s]+))(?::(?P<port>[0-9]{1,5}))?")
+_ENDPOINT_PATTERN = re.compile(
+    r"(?:\[(?P<address>[0-9A-Fa-f:.%\w]+)\]|(?P<name>[^\[\]:/\s]+))(?::(?P<port>[0-9]{1,5}))?"
+)
 _TYPE_DESCRIPTIONS: dict[type, str] = {
     str: "a text",
     bool: "true or false",
@@ -70,7 +72,7 @@ class EtcdHostAddresses:
     """The address of the joining service's own host, or None to use the address that this machine has."""
 
     @property
-    def names(self) -> frozenset[str]:
+    def address_strings(self) -> frozenset[str]:
         """The addresses of all hosts, each formatted as `HOST:PORT`."""
         return frozenset(join_address(*each) for each in self.addresses)
 
@@ -172,8 +174,10 @@ def _exceeds_depth(value: object, levels: int) -> bool:
 
 
 def _parse_services(given: Sequence[Json]) -> tuple[Location, ...]:
-    if len(given) > MAX_SERVICES:
-        raise UnusableMessageError(f"serves has {len(given)} services, and at most {MAX_SERVICES} are possible")
+    if len(given) > MAX_SERVICES_PER_MEMBER:
+        raise UnusableMessageError(
+            f"serves has {len(given)} services, and at most {MAX_SERVICES_PER_MEMBER} are possible"
+        )
     entries = [each for each in given if isinstance(each, dict)]
     if len(entries) < len(given):
         raise UnusableMessageError('serves must be a list of objects such as {"service": "Greeter", "port": 5161}')
@@ -214,16 +218,17 @@ def _parse_hosts(given: JsonObject) -> EtcdHostAddresses:
     addresses = _read_field(given, "addresses", list, [])
     if not addresses or not all(isinstance(each, str) for each in addresses):
         raise UnusableMessageError('hosts must be a list such as ["10.0.0.7", "10.0.0.8", "10.0.0.9"]')
-    found = tuple(sorted(_parse_address(each, place="hosts", port=DEFAULT_PORT) for each in addresses))
+    found = tuple(sorted(_parse_address(each, place="hosts", port=DEFAULT_PEERS_DAEMON_PORT) for each in addresses))
     if twice := next((join_address(*each) for each in found if found.count(each) > 1), ""):
         raise UnusableMessageError(f"hosts has {twice} twice: name each host once")
-    if len(found) > MAX_HOSTS:
+    if len(found) > MAX_ETCD_HOSTS:
         raise UnusableMessageError(
-            f"there are {len(found)} hosts, and at most {MAX_HOSTS} can keep an etcd: choose three or five of them, "
+            f"there are {len(found)} hosts, and at most {MAX_ETCD_HOSTS} can keep an etcd: "
+            "choose three or five of them, "
             "and name their etcd in `etcd` elsewhere"
         )
     this = _read_field(given, "this", str, None)
-    own = None if this is None else _parse_address(this, place="this_host", port=DEFAULT_PORT)
+    own = None if this is None else _parse_address(this, place="this_host", port=DEFAULT_PEERS_DAEMON_PORT)
     if own is not None and own not in found:
         raise UnusableMessageError(f"this_host is {join_address(*own)}, which is not among the hosts")
     return EtcdHostAddresses(addresses=found, own_address=own)
@@ -236,7 +241,7 @@ def _parse_endpoint(text: str) -> Address:
 def _parse_address(text: str, *, place: str, port: int) -> Address:
     """Parse `HOST[:PORT]` into host and port, with `port` as the default port."""
     plain = text.strip().removeprefix("http://").removeprefix("https://").rstrip("/")
-    found = _ENDPOINT.fullmatch(plain)
+    found = _ENDPOINT_PATTERN.fullmatch(plain)
     port = int(found["port"] or port) if found else 0
     if found is None or not 0 < port <= _HIGHEST_PORT:
         raise UnusableMessageError(f"{place} has {text!r}; write HOST:PORT, and an IPv6 address in brackets")

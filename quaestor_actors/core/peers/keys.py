@@ -11,7 +11,7 @@ from quaestor_actors.core.store import KeyValue
 
 PREFIX = "quaestor/peers/"
 """The prefix of the keys that each peers daemon watches."""
-OFFSET_KEY = f"{PREFIX}/offset"
+REVISION_OFFSET_KEY = f"{PREFIX}/offset"
 """The etcd key of the offset that is added to all groups' fencing tokens and state revisions.
 
 See `core.revision_offset`.
@@ -23,7 +23,7 @@ The key is under the lease of the restore command.
 """
 VALUES_PREFIX = "quaestor/values/"
 """The prefix of the keys that hold the values of groups and of shared states."""
-SOURCES_PREFIX = f"{VALUES_PREFIX}//sources/"
+BACKUP_SOURCES_PREFIX = f"{VALUES_PREFIX}//sources/"
 """The prefix of the keys that tell a backup which etcd data it was taken from."""
 
 
@@ -47,7 +47,7 @@ class GroupKey(NamedTuple):
     """An etcd key of a group, parsed into group, kind and name."""
 
     group: str
-    part: GroupKeyKind
+    kind: GroupKeyKind
     name: str
     """The part of the key after its kind, such as a member's identifier."""
 
@@ -61,7 +61,7 @@ class ValueName(NamedTuple):
     key: str
 
     @property
-    def path(self) -> str:
+    def etcd_key(self) -> str:
         """The value's key in the store."""
         return (
             build_state_prefix(self.group, self.state) + self.key
@@ -105,7 +105,7 @@ def build_state_prefix(group: str, state: str) -> str:
     return f"{VALUES_PREFIX}/{escape_key_part(group)}/{escape_key_part(state)}/"
 
 
-def build_slot_prefix(lease: int, daemon: str) -> str:
+def build_write_slot_prefix(lease: int, daemon: str) -> str:
     """Return the prefix of a daemon's slots, the keys that it changes with each write of a shared state.
 
     Args:
@@ -120,13 +120,13 @@ def build_backup_source_key(cluster: str, group: str) -> str:
 
     There is one for a cluster, one for each group, and one for all groups.
     """
-    return f"{SOURCES_PREFIX}{escape_key_part(cluster)}/{escape_key_part(group)}"
+    return f"{BACKUP_SOURCES_PREFIX}{escape_key_part(cluster)}/{escape_key_part(group)}"
 
 
 def parse_group_key(key: str) -> GroupKey | None:
     """Return the parts of a key, or None if it is no key of a group."""
-    group, _, rest = key.removeprefix(PREFIX).partition("/")
-    part, _, name = rest.partition("/")
+    group, _, rest_of_key = key.removeprefix(PREFIX).partition("/")
+    part, _, name = rest_of_key.partition("/")
     if not key.startswith(PREFIX) or not group or part not in _KEY_KINDS_BY_NAME:
         return None
     found = GroupKey(unescape_key_part(group), _KEY_KINDS_BY_NAME[part], unescape_key_part(name))
@@ -141,7 +141,7 @@ def parse_value_key(path: str) -> ValueName | None:
             found = ValueName(intern(unescape_key_part(group)), intern(unescape_key_part(state)), key)
         case [group, *parts]:
             found = ValueName(intern(unescape_key_part(group)), "", "/".join(parts))
-    return found if found.group and found.path == path else None
+    return found if found.group and found.etcd_key == path else None
 
 
 def is_member_candidate(candidate: KeyValue) -> bool:

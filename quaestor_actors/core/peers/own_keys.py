@@ -7,7 +7,7 @@ from quaestor_actors.core.follower import GrantedLease
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.group import GroupState, StoredMember, encode_end_reason
-from quaestor_actors.core.peers.session_state import LocalMember, PeersSession, SessionRules
+from quaestor_actors.core.peers.session_state import LocalMember, PeersSession, SessionSettings
 from quaestor_actors.core.registry import location_key
 from quaestor_actors.core.store import NO_LEASE, Condition, Delete, HasRevision, KeyValue, Operation, Put
 
@@ -60,13 +60,13 @@ def list_candidates_ahead(group: GroupState, identifier: str) -> list[KeyValue]:
 
 
 def plan_next_transaction(
-    state: PeersSession, local: LocalMember, lease: GrantedLease, now: float, rules: SessionRules
+    state: PeersSession, local: LocalMember, lease: GrantedLease, now: float, rules: SessionSettings
 ) -> KeyTransaction | None:
     """Return the next transaction on the member's keys, if one is due and possible."""
     if not state.has_valid_lease(now, rules):
         # When the store answers again, all keys are listed first.
         return None
-    if local.end_reason or local.is_silent(now, rules):
+    if local.end_reason or local.has_heartbeat_timed_out(now, rules):
         return _plan_key_deletion(state, local, now, rules, why=local.end_reason or "it does not answer")
     if not state.is_current:
         return None
@@ -81,7 +81,7 @@ def plan_next_transaction(
 
 
 def _plan_key_writes(
-    state: PeersSession, local: LocalMember, lease: GrantedLease, now: float, rules: SessionRules
+    state: PeersSession, local: LocalMember, lease: GrantedLease, now: float, rules: SessionSettings
 ) -> KeyTransaction | None:
     """Return the transaction that writes the member's missing or outdated keys."""
     group, identifier = local.group, local.peer.identifier
@@ -129,16 +129,16 @@ def _plan_election_exit(state: PeersSession, local: LocalMember, now: float) -> 
     That is the case if the member may not lead any more, or has handed over.
     """
     own = find_own_candidate(state, local)
-    if own is None or now < local.leads_until or not (local.has_stopped or not local.peer.may_lead):
+    if own is None or now < local.leads_until or not (local.has_stopped_leading or not local.peer.may_lead):
         return None
-    why = _build_reason_put(
+    why = _build_end_reason_put(
         state, local, local.stop_reason or ("its work has ended" if local.peer.may_lead else "it is on standby")
     )
     return [Delete(key=own.key), *why], [HasRevision(key=own.key, mod_revision=own.mod_revision)]
 
 
 def _plan_key_deletion(
-    state: PeersSession, local: LocalMember, now: float, rules: SessionRules, *, why: str
+    state: PeersSession, local: LocalMember, now: float, rules: SessionSettings, *, why: str
 ) -> KeyTransaction | None:
     """Return the transaction that deletes all keys of a member.
 
@@ -157,34 +157,41 @@ def _plan_key_deletion(
         key = keys.build_member_key(*local.name)
         operations += (Delete(key=key), *_plan_location_deletes(state, local, member.peer.services, now, rules))
         conditions.append(HasRevision(key=key, mod_revision=member.revision))
-    return ([*operations, *_build_reason_put(state, local, why)], conditions) if operations else None
+    return ([*operations, *_build_end_reason_put(state, local, why)], conditions) if operations else None
 
 
 def _plan_location_deletes(
-    state: PeersSession, local: LocalMember, services: tuple[Location, ...], now: float, rules: SessionRules
+    state: PeersSession, local: LocalMember, services: tuple[Location, ...], now: float, rules: SessionSettings
 ) -> list[Operation]:
     """Return the deletes for a member's locations, except those that another member serves on a shared port."""
 
-    def serves(other: LocalMember) -> bool:
-        is_over = other.end_reason or other.is_silent(now, rules) or other.peer.is_same_process(local.peer)
-        return not is_over and (other.has_joined or other.pending_change is not None)
+    def is_serving(other: LocalMember) -> bool:
+        is_over = (
+            other.end_reason or other.has_heartbeat_timed_out(now, rules) or other.peer.is_same_process(local.peer)
+        )
+        return not is_over and (other.has_joined or other.pending_change_number is not None)
 
     held = {
         each
         for each in services
-        for number in state.member_numbers.get(each, ())
-        if serves(state.local_members[number])
+        for number in state.connection_numbers_by_key.get(each, ())
+        if is_serving(state.local_members[number])
     }
     return [Delete(key=location_key.build_location_key(each)) for each in services if each not in held]
 
 
-def _is_location_being_removed(state: PeersSession, local: LocalMember, now: float, rules: SessionRules) -> bool:
+def _is_location_being_removed(state: PeersSession, local: LocalMember, now: float, rules: SessionSettings) -> bool:
     """Return whether one of the member's locations is being removed on behalf of another member."""
-    others = (state.local_members[number] for each in local.services for number in state.member_numbers[each])
-    return any(each.end_reason or (each.pending_change is not None and each.is_silent(now, rules)) for each in others)
+    others = (
+        state.local_members[number] for each in local.services for number in state.connection_numbers_by_key[each]
+    )
+    return any(
+        each.end_reason or (each.pending_change_number is not None and each.has_heartbeat_timed_out(now, rules))
+        for each in others
+    )
 
 
-def _build_reason_put(state: PeersSession, local: LocalMember, why: str) -> list[Put]:
+def _build_end_reason_put(state: PeersSession, local: LocalMember, why: str) -> list[Put]:
     """Return the etcd put that records why a member's key is deleted.
 
     The list is empty if etcd is full, because etcd would then refuse the deletion together with the put.

@@ -24,13 +24,13 @@ from quaestor_actors.core.peers.session_state import (
     LeadershipStatus,
     LocalMember,
     PeersSession,
-    SessionRules,
+    SessionSettings,
     StopLeading,
 )
 from quaestor_actors.core.store import Delete, HasRevision
 from quaestor_actors.core.store_requests import ChangeStore
 
-DUPLICATE_WAIT_S = 1.0
+DUPLICATE_IDENTIFIER_WAIT_S = 1.0
 """The seconds that a joining member waits for another member with the same identifier to leave.
 
 The other member may just have ended.
@@ -39,7 +39,7 @@ The other member may just have ended.
 SessionStep = tuple[PeersSession, list[Effect]]
 
 
-def reconcile_member(state: PeersSession, number: int, now: float, rules: SessionRules) -> SessionStep:
+def reconcile_member(state: PeersSession, number: int, now: float, rules: SessionSettings) -> SessionStep:
     """Bring a local member's leadership and its keys in the store in line with the session's state."""
     effects: list[Effect] = []
     previous = _find_previous_connection(state, number)
@@ -56,12 +56,12 @@ def reconcile_member(state: PeersSession, number: int, now: float, rules: Sessio
     is_own = is_own and previous is None
     # It may have been a member under the previous daemon.
     is_new = not local.has_joined and not is_own and not state.is_taking_over_lease
-    if not local.is_connected and not local.end_reason and (is_new or local.is_silent(now, rules)):
+    if not local.is_connected and not local.end_reason and (is_new or local.has_heartbeat_timed_out(now, rules)):
         local = replace(local, end_reason="its connection to the peers daemon was lost")
     if local.end_reason and not is_own and (previous is not None or _has_no_keys(state, local)):
         return state.drop_local_member(number), [*effects, ForgetMember(number=number)]
     rival = state.local_members[previous].peer if previous is not None else None if member is None else member.peer
-    refused_at = _compute_refusal_time(state, local, rival, now, rules, is_here=previous is not None)
+    refused_at = _compute_join_refusal_time(state, local, rival, now, rules, is_here=previous is not None)
     if rival is not None and now >= refused_at:
         return state.drop_local_member(number), [
             *effects,
@@ -69,16 +69,20 @@ def reconcile_member(state: PeersSession, number: int, now: float, rules: Sessio
         ]
     if previous is None:
         local, told = _notify_member(state, number, local, now, rules, is_own=is_own)
-        state, local, changes = _begin_key_change(state, number, local, now, rules)
+        state, local, changes = _begin_key_transaction(state, number, local, now, rules)
         effects += (*told, *changes)
     check_at = _compute_next_check_time(local, refused_at, now, rules)
-    return state.with_local_member(number, replace(local, refusal_deadline=refused_at, next_check_at=check_at)), effects
+    return state.with_local_member(
+        number, replace(local, join_refusal_deadline=refused_at, next_check_at=check_at)
+    ), effects
 
 
-def compute_certainty_deadline(state: PeersSession, local: LocalMember, rules: SessionRules) -> float:
+def compute_leadership_valid_until(state: PeersSession, local: LocalMember, rules: SessionSettings) -> float:
     """Return the time until which a member may trust what it knows about its leadership and its group."""
     return (
-        0.0 if state.lease is None else min(state.lease.ends_at, local.last_heartbeat_at + rules.ttl_s) - rules.margin_s
+        0.0
+        if state.lease is None
+        else min(state.lease.expires_at, local.last_heartbeat_at + rules.ttl_s) - rules.lease_margin_s
     )
 
 
@@ -89,11 +93,11 @@ def _has_no_keys(state: PeersSession, local: LocalMember) -> bool:
     """
     if state.lease is None:
         return True
-    is_known = local.pending_change is None and state.is_current and state.revision >= local.awaited_revision
+    is_known = local.pending_change_number is None and state.is_current and state.revision >= local.awaited_revision
     return is_known and find_own_candidate(state, local) is None
 
 
-def _compute_next_check_time(local: LocalMember, refused_at: float, now: float, rules: SessionRules) -> float:
+def _compute_next_check_time(local: LocalMember, refused_at: float, now: float, rules: SessionSettings) -> float:
     moments = (local.last_heartbeat_at + rules.ttl_s, local.leads_until, local.next_change_at, refused_at)
     return min((each for each in moments if each > now), default=inf)
 
@@ -104,7 +108,7 @@ def _compute_next_check_time(local: LocalMember, refused_at: float, now: float, 
 def _find_previous_connection(state: PeersSession, number: int) -> int | None:
     """Return the number of an earlier connection over which the same process joined under the same name."""
     local = state.local_members[number]
-    for other in state.member_numbers[local.name]:
+    for other in state.connection_numbers_by_key[local.name]:
         if other == number:
             return None
         if state.local_members[other].peer.is_same_process(local.peer):
@@ -127,15 +131,21 @@ def _resume_membership(state: PeersSession, number: int, previous: int) -> Peers
         is_heartbeat_answered=False,
     )
     state = state.drop_local_member(previous).with_local_member(number, after)
-    if after.pending_change is None:
+    if after.pending_change_number is None:
         return state
     return replace(
-        state, members_by_pending_change=state.members_by_pending_change.with_entry(after.pending_change, number)
+        state, members_by_pending_change=state.members_by_pending_change.with_entry(after.pending_change_number, number)
     )
 
 
-def _compute_refusal_time(
-    state: PeersSession, local: LocalMember, rival: PeerRecord | None, now: float, rules: SessionRules, *, is_here: bool
+def _compute_join_refusal_time(
+    state: PeersSession,
+    local: LocalMember,
+    rival: PeerRecord | None,
+    now: float,
+    rules: SessionSettings,
+    *,
+    is_here: bool,
 ) -> float:
     """Return the time at which a member is refused if another member still has its identifier."""
     # A rival that is the same process is its own previous connection, or its own key under a previous lease.
@@ -148,12 +158,12 @@ def _compute_refusal_time(
         or is_database_full_error(state.last_error)
     ):
         return inf
-    if local.refusal_deadline < inf:
-        return local.refusal_deadline
+    if local.join_refusal_deadline < inf:
+        return local.join_refusal_deadline
     # A rival here is either alive, or its end is noticed in a moment. One on a lost host vanishes with the lease.
-    others = (state.local_members[number] for number in state.member_numbers[local.name])
+    others = (state.local_members[number] for number in state.connection_numbers_by_key[local.name])
     is_alive = any(each is not local and each.is_connected and each.has_joined for each in others)
-    return now + (DUPLICATE_WAIT_S if is_alive else rules.ttl_s + 2 * DUPLICATE_WAIT_S)
+    return now + (DUPLICATE_IDENTIFIER_WAIT_S if is_alive else rules.ttl_s + 2 * DUPLICATE_IDENTIFIER_WAIT_S)
 
 
 def _describe_duplicate_identifier(local: LocalMember, rival: PeerRecord) -> str:
@@ -167,13 +177,13 @@ def _describe_duplicate_identifier(local: LocalMember, rival: PeerRecord) -> str
 
 
 def _notify_member(
-    state: PeersSession, number: int, local: LocalMember, now: float, rules: SessionRules, *, is_own: bool
+    state: PeersSession, number: int, local: LocalMember, now: float, rules: SessionSettings, *, is_own: bool
 ) -> tuple[LocalMember, list[Effect]]:
     """Tell a member that it has joined, whether it leads, and whether it must stop."""
     own, group = find_own_candidate(state, local), state.get_group(local)
-    if own is None and (local.has_stopped or local.stop_reason):
+    if own is None and (local.has_stopped_leading or local.stop_reason):
         # It has handed over, and may lead again.
-        local = replace(local, has_stopped=False, stop_reason="")
+        local = replace(local, has_stopped_leading=False, stop_reason="")
     if not local.is_connected or local.end_reason or state.is_taking_over_lease or not (local.has_joined or is_own):
         return local, []
     effects: list[Effect] = []
@@ -189,13 +199,15 @@ def _notify_member(
     must_stop = is_first and not local.stop_reason and (why := _find_reason_to_stop_leading(group, local))
     if must_stop:
         # A member that does not lead yet does not begin.
-        local = replace(local, stop_reason=why, has_stopped=local.has_stopped or local.leads_until <= now)
-    until = compute_certainty_deadline(state, local, rules)
+        local = replace(
+            local, stop_reason=why, has_stopped_leading=local.has_stopped_leading or local.leads_until <= now
+        )
+    until = compute_leadership_valid_until(state, local, rules)
     leads = (
         is_first
         and state.is_listed_since_lease_lapse
-        and not local.is_silent(now, rules)
-        and not local.has_stopped
+        and not local.has_heartbeat_timed_out(now, rules)
+        and not local.has_stopped_leading
         and now < until
     )
     token = group.token if leads else 0
@@ -207,7 +219,7 @@ def _notify_member(
             token=token,
             leads_until=max(local.leads_until, until) if leads else local.leads_until,
         )
-    if must_stop and not local.has_stopped:
+    if must_stop and not local.has_stopped_leading:
         effects.append(StopLeading(number=number, token=group.token, why=local.stop_reason))
     return local, effects
 
@@ -226,11 +238,13 @@ def _find_reason_to_stop_leading(group: GroupState, local: LocalMember) -> str:
     return f"{asked.requester} had it hand over" + (f" to {asked.next_leader}" if asked.next_leader else "")
 
 
-def _begin_key_change(
-    state: PeersSession, number: int, local: LocalMember, now: float, rules: SessionRules
+def _begin_key_transaction(
+    state: PeersSession, number: int, local: LocalMember, now: float, rules: SessionSettings
 ) -> tuple[PeersSession, LocalMember, list[ChangeStore]]:
     """Begin the next etcd transaction on the member's keys, if one is due and possible."""
-    is_busy = local.pending_change is not None or now < local.next_change_at or state.revision < local.awaited_revision
+    is_busy = (
+        local.pending_change_number is not None or now < local.next_change_at or state.revision < local.awaited_revision
+    )
     if is_busy or state.lease is None or state.is_taking_over_lease:
         return state, local, []
     change = plan_next_transaction(state, local, state.lease, now, rules)
@@ -239,12 +253,14 @@ def _begin_key_change(
     operations, conditions = change
     own, last = find_own_candidate(state, local), state.last_change_number + 1
     if own is not None and Delete(key=own.key) in operations:
-        local = replace(local, has_stopped=True, stop_reason=local.stop_reason or "it did not answer")
-    conditions.append(HasRevision(key=keys.build_daemon_key(state.lease.number), mod_revision=state.daemon_revision))
+        local = replace(local, has_stopped_leading=True, stop_reason=local.stop_reason or "it did not answer")
+    conditions.append(
+        HasRevision(key=keys.build_daemon_key(state.lease.number), mod_revision=state.daemon_key_revision)
+    )
     request = ChangeStore(number=last, operations=tuple(operations), conditions=tuple(conditions))
     state = replace(
         state,
         last_change_number=last,
         members_by_pending_change=state.members_by_pending_change.with_entry(last, number),
     )
-    return state, replace(local, pending_change=last), [request]
+    return state, replace(local, pending_change_number=last), [request]

@@ -33,7 +33,7 @@ class PeerRecord:
     """The member's metadata, which may be any JSON object."""
     standby: bool = False
     """Whether the member is on standby, and so never leads."""
-    votes: bool = True
+    is_in_election: bool = True
     """Whether the member takes part in elections. In a group without a leader, no member does."""
     machine: str = ""
     """The name of the member's machine."""
@@ -44,13 +44,13 @@ class PeerRecord:
     """The time at which the member joined, in seconds since the epoch."""
     services: tuple[Location, ...] = ()
     """The locations at which the member serves. They are registered for the balancer while it is a member."""
-    link_address: str = ""
+    daemon_address: str = ""
     """The address at which the member's peers daemon accepts messages from other hosts, or empty if none."""
 
     @property
     def may_lead(self) -> bool:
         """Whether the member can be elected."""
-        return self.votes and not self.standby
+        return self.is_in_election and not self.standby
 
     def is_same_process(self, other: PeerRecord) -> bool:
         """Return whether both records describe the same process."""
@@ -61,13 +61,13 @@ def encode_peer(peer: PeerRecord) -> str:
     """Return a member's record as the JSON text that is stored under its etcd key."""
     services = [location_key.build_location_key(each) for each in peer.services]
     own: dict[str, Json] = {
-        "votes": peer.votes,
+        "votes": peer.is_in_election,
         "boot": peer.boot,
         "start": peer.process.start_ticks,
         "services": services,
     }
-    if peer.link_address:
-        own["link"] = peer.link_address
+    if peer.daemon_address:
+        own["link"] = peer.daemon_address
     return json.dumps({**to_document(peer), **own})
 
 
@@ -106,7 +106,7 @@ def decode_peer(identifier: str, text: str) -> PeerRecord:
         port=read_field("port", int, 0),
         metadata=read_field("metadata", dict, {}),
         standby=read_field("standby", bool, False),  # noqa: FBT003 - a default
-        votes=read_field("votes", bool, True),  # noqa: FBT003 - a default
+        is_in_election=read_field("votes", bool, True),  # noqa: FBT003 - a default
         machine=read_field("machine", str, ""),
         boot=read_field("boot", str, ""),
         process=ProcessId(pid=read_field("pid", int, 0), start_ticks=read_field("start", int, 0)),
@@ -116,5 +116,5 @@ def decode_peer(identifier: str, text: str) -> PeerRecord:
             for key in read_field("services", list, [])
             if isinstance(key, str) and (location := location_key.parse_location_key(key)) is not None
         ),
-        link_address=read_field("link", str, ""),
+        daemon_address=read_field("link", str, ""),
     )

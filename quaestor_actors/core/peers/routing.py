@@ -9,7 +9,7 @@ from quaestor_actors.core.peers.group import GroupState, StoredMember
 if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import FailureKind
 
-MAX_LISTED_MEMBERS = 10
+MAX_MEMBERS_IN_ERROR_TEXT = 10
 
 RECEIVER_ABSENT: Final = "absent"
 """The failure kind for a receiver that was not there, and so did not get the message."""
@@ -17,7 +17,7 @@ CONNECTION_CUT: Final = "cut"
 """The failure kind for a broken connection or an ended receiver. The message may have been handled."""
 NOT_LEADER: Final = "not_leader"
 """The failure kind for a receiver that does not lead, and has not handled the message."""
-RETRIED_FAILURES = frozenset({RECEIVER_ABSENT, CONNECTION_CUT, NOT_LEADER})
+RETRYABLE_FAILURE_KINDS = frozenset({RECEIVER_ABSENT, CONNECTION_CUT, NOT_LEADER})
 """The failure kinds after which a message is sent again, to the same member or to the next leader."""
 
 
@@ -56,5 +56,5 @@ def select_receiver(
 
 def _format_member_names(known: GroupState) -> str:
     names = sorted(known.members)
-    more = f" and {len(names) - MAX_LISTED_MEMBERS} more" if names[MAX_LISTED_MEMBERS:] else ""
-    return ", ".join(names[:MAX_LISTED_MEMBERS]) + more
+    more = f" and {len(names) - MAX_MEMBERS_IN_ERROR_TEXT} more" if names[MAX_MEMBERS_IN_ERROR_TEXT:] else ""
+    return ", ".join(names[:MAX_MEMBERS_IN_ERROR_TEXT]) + more

@@ -25,11 +25,11 @@ from typing import TYPE_CHECKING, assert_never
 
 from quaestor_actors.core import follower
 from quaestor_actors.core.follower import (
-    FIRST_RETRY_S,
-    MAX_RETRY_S,
-    REFUSED_RETRY_S,
+    MAX_ETCD_RETRY_DELAY_S,
+    MIN_ETCD_RETRY_DELAY_S,
+    RETRY_DELAY_AFTER_REFUSAL_S,
     GrantedLease,
-    KeyFollower,
+    KeyWatcherState,
     LeaseLoss,
 )
 from quaestor_actors.core.peers import keys
@@ -60,19 +60,25 @@ from quaestor_actors.core.peers.session_state import (
     PeerUpdated,
     PendingHandOver,
     Request,
-    SessionRules,
+    SessionSettings,
     StoppedLeading,
     WatchProcess,
 )
-from quaestor_actors.core.revision_offset import read_offset
+from quaestor_actors.core.revision_offset import parse_revision_offset
 from quaestor_actors.core.store import Deleted, HasRevision, KeyValue, Listing, Put, WatchBatch
-from quaestor_actors.core.store_requests import ChangeFailed, ChangeStore, FollowingFailed, LeaseFailed, StoreChanged
+from quaestor_actors.core.store_requests import (
+    ChangeStore,
+    LeaseRequestFailed,
+    ListOrWatchFailed,
+    TransactionFailed,
+    TransactionFinished,
+)
 from quaestor_actors.util.backoff import grow_delay
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import FailureKind
 
-ERROR_CLEAR_DELAY_S = 3.0
+STORE_ERROR_CLEAR_DELAY_S = 3.0
 """The seconds after the last failed etcd transaction at which the session's last error is cleared."""
 
 HAND_OVER_TIMEOUT_S = 10.0
@@ -86,21 +92,21 @@ def create_session(*, now: float, lease: int = 0) -> PeersSession:
         now: the current time.
         lease: the lease of the previous daemon; 0: there is none.
     """
-    found = GrantedLease(number=lease, ends_at=now) if lease else None
-    return PeersSession(follower=KeyFollower(lease=found), is_taking_over_lease=found is not None)
+    found = GrantedLease(number=lease, expires_at=now) if lease else None
+    return PeersSession(follower=KeyWatcherState(lease=found), is_taking_over_lease=found is not None)
 
 
-def decide(state: PeersSession, event: Event, now: float, rules: SessionRules) -> SessionStep:
+def decide(state: PeersSession, event: Event, now: float, rules: SessionSettings) -> SessionStep:
     """Apply one event to the session, and return the new state and the effects to perform, in order."""
     state, effects, touched = _handle_event(state, event, now, rules)
-    if state.has_shut_out_predecessor and state.revision >= state.daemon_revision:
+    if state.has_fenced_previous_daemon and state.revision >= state.daemon_key_revision:
         state, touched = (
-            replace(state, is_taking_over_lease=False, has_shut_out_predecessor=False),
+            replace(state, is_taking_over_lease=False, has_fenced_previous_daemon=False),
             tuple(state.local_members),
         )
     is_due = now >= state.next_check_at
     if is_due:
-        state, answers = _expire_hand_overs(state, now)
+        state, answers = _expire_hand_over_requests(state, now)
         effects += answers
         touched = (*touched, *(number for number, local in state.local_members.items() if local.next_check_at <= now))
     waiting = list(dict.fromkeys(touched))
@@ -111,20 +117,22 @@ def decide(state: PeersSession, event: Event, now: float, rules: SessionRules) -
         effects += found
         if number not in state.local_members:
             # Another member may have waited for its identifier, or its port.
-            waiting += (other for index_key in local.index_keys for other in state.member_numbers.get(index_key, ()))
+            waiting += (
+                other for index_key in local.index_keys for other in state.connection_numbers_by_key.get(index_key, ())
+            )
     if is_due:
         moments = (
             *(local.next_check_at for local in state.local_members.values()),
-            *(each.deadline for each in state.hand_overs),
+            *(each.deadline for each in state.pending_hand_overs),
         )
         state = replace(state, next_check_at=min(moments, default=inf))
     # A new leader here knows of its term before others hear that the hand-over is done.
-    state, answers = _answer_hand_overs(state)
+    state, answers = _answer_completed_hand_overs(state)
     state, requests = _plan_store_requests(state, now, rules)
     return state, [*effects, *answers, *requests]
 
 
-def compute_next_deadline(state: PeersSession, rules: SessionRules) -> float:
+def compute_next_deadline(state: PeersSession, rules: SessionSettings) -> float:
     """Return the latest time at which the caller must send ClockAdvanced."""
     return min((state.next_check_at, *follower.list_deadlines(state.follower, rules)))
 
@@ -134,10 +142,10 @@ def compute_next_deadline(state: PeersSession, rules: SessionRules) -> float:
 EventResult = tuple[PeersSession, list[Effect], Iterable[int]]
 
 
-def _handle_event(state: PeersSession, event: Event, now: float, rules: SessionRules) -> EventResult:
+def _handle_event(state: PeersSession, event: Event, now: float, rules: SessionSettings) -> EventResult:
     match event:
-        case StoreChanged() | ChangeFailed():
-            return _handle_change_outcome(state, event, now)
+        case TransactionFinished() | TransactionFailed():
+            return _handle_transaction_outcome(state, event, now)
         case JoinRequested():
             return _handle_join_request(state, event, now, rules)
         case HandOverRequested():
@@ -156,7 +164,7 @@ def _handle_event(state: PeersSession, event: Event, now: float, rules: SessionR
             local = _apply_member_event(state, event, local, now)
             state = replace(state, local_members=state.local_members.with_entry(event.number, local))
             # Another connection of the same process may wait for the end of this one.
-            return state, [], state.member_numbers[local.name]
+            return state, [], state.connection_numbers_by_key[local.name]
         case _:
             return _handle_follower_event(state, event, now, rules)
 
@@ -178,7 +186,9 @@ def _apply_member_event(state: PeersSession, event: LocalMemberEvent, local: Loc
             own = find_own_candidate(state, local)
             is_current_term = own is not None and own.create_revision == event.token
             why = local.stop_reason or event.why
-            return replace(local, has_stopped=True, stop_reason=why, leads_until=0.0) if is_current_term else local
+            return (
+                replace(local, has_stopped_leading=True, stop_reason=why, leads_until=0.0) if is_current_term else local
+            )
         case LeaveRequested():
             return replace(local, end_reason=local.end_reason or "it left", leads_until=0.0)
         case PeerDisconnected():
@@ -190,16 +200,16 @@ def _apply_member_event(state: PeersSession, event: LocalMemberEvent, local: Loc
 
 
 def _handle_follower_event(
-    state: PeersSession, event: follower.FollowerEvent, now: float, rules: SessionRules
+    state: PeersSession, event: follower.KeyWatcherEvent, now: float, rules: SessionSettings
 ) -> EventResult:
     before = state.follower
-    following, update = follower.handle_follower_event(before, event, now, rules)
-    if now >= state.change_failed_at + ERROR_CLEAR_DELAY_S:
+    following, update = follower.handle_key_watcher_event(before, event, now, rules)
+    if now >= state.change_failed_at + STORE_ERROR_CLEAR_DELAY_S:
         following = follower.clear_resolved_outage(following)
     state = replace(state, follower=following)
     match update:
         case Listing():
-            return _handle_listing(state, update, before, now, rules)
+            return _handle_key_listing(state, update, before, now, rules)
         case WatchBatch():
             return _apply_store_events(state, update.events, now, rules)
         case LeaseLoss.POSSIBLE:
@@ -210,19 +220,19 @@ def _handle_follower_event(
                 state,
                 is_listed_since_lease_lapse=False,
                 is_taking_over_lease=False,
-                takeover_change=None,
-                has_shut_out_predecessor=False,
-                daemon_revision=0,
+                takeover_change_number=None,
+                has_fenced_previous_daemon=False,
+                daemon_key_revision=0,
             )
             return state, [], tuple(state.local_members)
-        case LeaseFailed(is_refused=True) | FollowingFailed(is_refused=True):
+        case LeaseRequestFailed(is_refused=True) | ListOrWatchFailed(is_refused=True):
             return _refuse_pending_joins(state, tuple(state.local_members), update.reason)
         case _:
             return state, [], ()
 
 
-def _handle_listing(
-    state: PeersSession, listing: Listing, before: KeyFollower, now: float, rules: SessionRules
+def _handle_key_listing(
+    state: PeersSession, listing: Listing, before: KeyWatcherState, now: float, rules: SessionSettings
 ) -> EventResult:
     if listing.revision < before.revision:
         # The store has lost data, and no change before that is awaited any more.
@@ -230,7 +240,7 @@ def _handle_listing(
             state = state.with_local_member(number, replace(local, awaited_revision=0))
     revisions = {entry.key: entry.mod_revision for entry in listing.entries}
     own_key = "" if state.lease is None else keys.build_daemon_key(state.lease.number)
-    state = replace(state, is_listed_since_lease_lapse=True, daemon_revision=revisions.get(own_key, 0))
+    state = replace(state, is_listed_since_lease_lapse=True, daemon_key_revision=revisions.get(own_key, 0))
     gone = (key for key in _iter_known_keys(state) if key not in revisions)
     deleted = [Deleted(key=key, mod_revision=listing.revision) for key in gone]
     changes: list[KeyValue | Deleted] = [*deleted, *listing.entries]
@@ -238,27 +248,29 @@ def _handle_listing(
     return state, effects, tuple(state.local_members)
 
 
-def _handle_change_outcome(state: PeersSession, event: StoreChanged | ChangeFailed, now: float) -> EventResult:
-    if isinstance(event, ChangeFailed):
+def _handle_transaction_outcome(
+    state: PeersSession, event: TransactionFinished | TransactionFailed, now: float
+) -> EventResult:
+    if isinstance(event, TransactionFailed):
         state = replace(state, follower=follower.with_outage(state.follower, event.reason, now), change_failed_at=now)
-    if event.number == state.takeover_change:
-        return _handle_takeover_outcome(state, event, now)
+    if event.number == state.takeover_change_number:
+        return _handle_lease_takeover_outcome(state, event, now)
     number = state.members_by_pending_change.get(event.number)
     if number is None:
         return _handle_hand_over_write(state, event)
     state = replace(state, members_by_pending_change=state.members_by_pending_change.with_key_removed(event.number))
-    local = replace(state.local_members[number], pending_change=None)
-    if isinstance(event, StoreChanged) and event.has_succeeded:
+    local = replace(state.local_members[number], pending_change_number=None)
+    if isinstance(event, TransactionFinished) and event.has_succeeded:
         local = replace(local, next_change_at=now, retry_delay_s=0.0, awaited_revision=event.revision)
     else:
         # The current content is in the store already, and the watch has yet to deliver it. Or a failed change was made
         # all the same, or will be: then its conditions do not hold for the next one.
-        delay_s = max(FIRST_RETRY_S, grow_delay(local.retry_delay_s, max_s=MAX_RETRY_S))
-        if isinstance(event, ChangeFailed) and event.is_refused:
+        delay_s = max(MIN_ETCD_RETRY_DELAY_S, grow_delay(local.retry_delay_s, max_s=MAX_ETCD_RETRY_DELAY_S))
+        if isinstance(event, TransactionFailed) and event.is_refused:
             state, refused, _ = _refuse_pending_joins(state.with_local_member(number, local), (number,), event.reason)
             if refused:
                 return state, refused, ()
-            delay_s = REFUSED_RETRY_S
+            delay_s = RETRY_DELAY_AFTER_REFUSAL_S
         local = replace(local, next_change_at=now + delay_s, retry_delay_s=delay_s)
     return state.with_local_member(number, local), [], (number,)
 
@@ -277,13 +289,15 @@ def _refuse_pending_joins(state: PeersSession, numbers: Iterable[int], reason: s
     return state, effects, ()
 
 
-def _handle_takeover_outcome(state: PeersSession, event: StoreChanged | ChangeFailed, now: float) -> EventResult:
+def _handle_lease_takeover_outcome(
+    state: PeersSession, event: TransactionFinished | TransactionFailed, now: float
+) -> EventResult:
     """Handle the outcome of the transaction that takes over the previous daemon's lease."""
-    state = replace(state, takeover_change=None)
-    if isinstance(event, StoreChanged) and event.has_succeeded:
-        return replace(state, has_shut_out_predecessor=True, daemon_revision=event.revision), [], ()
+    state = replace(state, takeover_change_number=None)
+    if isinstance(event, TransactionFinished) and event.has_succeeded:
+        return replace(state, has_fenced_previous_daemon=True, daemon_key_revision=event.revision), [], ()
     # The key may have changed all the same.
-    refused = isinstance(event, ChangeFailed) and event.is_refused
+    refused = isinstance(event, TransactionFailed) and event.is_refused
     at = now + follower.compute_retry_delay_s(state.follower, now, is_refused=refused)
     return (
         replace(state, follower=follower.schedule_relisting(state.follower, "the daemon's key is unknown", at)),
@@ -292,7 +306,7 @@ def _handle_takeover_outcome(state: PeersSession, event: StoreChanged | ChangeFa
     )
 
 
-def _handle_join_request(state: PeersSession, event: JoinRequested, now: float, rules: SessionRules) -> EventResult:
+def _handle_join_request(state: PeersSession, event: JoinRequested, now: float, rules: SessionSettings) -> EventResult:
     peer = replace(event.peer, services=event.services)
     # The previous daemon may have told the process that it leads until then.
     until = now + rules.ttl_s if state.is_taking_over_lease else 0.0
@@ -308,7 +322,9 @@ def _handle_hand_over_request(state: PeersSession, event: HandOverRequested, now
     group = state.groups.get(event.group) or GroupState()
 
     def reply(reason: str = "", kind: FailureKind | None = "input", to: str = "") -> EventResult:
-        answer = HandOverAnswered(number=event.number, request=event.request, to=to, kind=kind, reason=reason)
+        answer = HandOverAnswered(
+            number=event.number, request_number=event.request_number, to=to, kind=kind, reason=reason
+        )
         return state, [answer], ()
 
     if _is_store_unreachable(state):
@@ -329,13 +345,13 @@ def _handle_hand_over_request(state: PeersSession, event: HandOverRequested, now
     if event.to and (program := _find_foreign_candidate_ahead(line, event.to)):
         return reply(f"{program} is another program, and leads {event.group} before {event.to}: end it first")
     number = state.last_change_number + 1
-    request = HandOverRequest(token=group.token, next_leader=event.to, requester=event.by)
+    request = HandOverRequest(token=group.token, next_leader=event.to, requester=event.requester)
     put = Put(key=keys.build_hand_over_key(event.group), value=encode_hand_over(request), lease=state.lease.number)
     condition = HasRevision(key=group.leader.key, mod_revision=group.leader.mod_revision)
     change = ChangeStore(number=number, operations=(put,), conditions=(condition,))
     pending = PendingHandOver(
-        requester=event.number,
-        request=event.request,
+        requester_connection_number=event.number,
+        request_number=event.request_number,
         group=event.group,
         to=event.to,
         token=group.token,
@@ -344,7 +360,12 @@ def _handle_hand_over_request(state: PeersSession, event: HandOverRequested, now
     )
     check_at = min(state.next_check_at, pending.deadline)
     return (
-        replace(state, last_change_number=number, hand_overs=(*state.hand_overs, pending), next_check_at=check_at),
+        replace(
+            state,
+            last_change_number=number,
+            pending_hand_overs=(*state.pending_hand_overs, pending),
+            next_check_at=check_at,
+        ),
         [change],
         (),
     )
@@ -363,22 +384,26 @@ def _find_foreign_candidate_ahead(line: Iterable[KeyValue], identifier: str) -> 
     return ""
 
 
-def _handle_hand_over_write(state: PeersSession, event: StoreChanged | ChangeFailed) -> EventResult:
+def _handle_hand_over_write(state: PeersSession, event: TransactionFinished | TransactionFailed) -> EventResult:
     """Answer a hand-over request with an error if writing it to the store has failed.
 
     If the write has succeeded, the watch reports the new leader, if any.
     """
-    if isinstance(event, StoreChanged):
+    if isinstance(event, TransactionFinished):
         return state, [], ()
-    failed = [each for each in state.hand_overs if each.change == event.number]
-    kept = tuple(each for each in state.hand_overs if each.change != event.number)
+    failed = [each for each in state.pending_hand_overs if each.change == event.number]
+    kept = tuple(each for each in state.pending_hand_overs if each.change != event.number)
     reason = f"{event.reason}; the leader may hand over all the same"
-    return replace(state, hand_overs=kept), [_build_hand_over_failure(each, "etcd", reason) for each in failed], ()
+    return (
+        replace(state, pending_hand_overs=kept),
+        [_build_hand_over_failure(each, "etcd", reason) for each in failed],
+        (),
+    )
 
 
-def _expire_hand_overs(state: PeersSession, now: float) -> SessionStep:
+def _expire_hand_over_requests(state: PeersSession, now: float) -> SessionStep:
     answers: list[Effect] = []
-    for each in state.hand_overs:
+    for each in state.pending_hand_overs:
         if now < each.deadline:
             continue
         group = state.groups.get(each.group) or GroupState()
@@ -394,25 +419,33 @@ def _expire_hand_overs(state: PeersSession, now: float) -> SessionStep:
                 f"the leader's work has not ended within {HAND_OVER_TIMEOUT_S:g} s; it hands over as soon as that ends"
             )
             answers.append(_build_hand_over_failure(each, "timeout", reason))
-    return replace(state, hand_overs=tuple(each for each in state.hand_overs if now < each.deadline)), answers
+    return replace(
+        state, pending_hand_overs=tuple(each for each in state.pending_hand_overs if now < each.deadline)
+    ), answers
 
 
-def _answer_hand_overs(state: PeersSession) -> SessionStep:
-    if not state.hand_overs:
+def _answer_completed_hand_overs(state: PeersSession) -> SessionStep:
+    if not state.pending_hand_overs:
         return state, []
     effects: list[Effect] = []
     kept = []
-    for each in state.hand_overs:
+    for each in state.pending_hand_overs:
         leader = (state.groups.get(each.group) or GroupState()).leader
         if leader is None or leader.create_revision == each.token:
             kept.append(each)
         else:
-            effects.append(HandOverAnswered(number=each.requester, request=each.request, to=leader.value))
-    return replace(state, hand_overs=tuple(kept)), effects
+            effects.append(
+                HandOverAnswered(
+                    number=each.requester_connection_number, request_number=each.request_number, to=leader.value
+                )
+            )
+    return replace(state, pending_hand_overs=tuple(kept)), effects
 
 
 def _build_hand_over_failure(pending: PendingHandOver, kind: FailureKind, reason: str) -> HandOverAnswered:
-    return HandOverAnswered(number=pending.requester, request=pending.request, kind=kind, reason=reason)
+    return HandOverAnswered(
+        number=pending.requester_connection_number, request_number=pending.request_number, kind=kind, reason=reason
+    )
 
 
 # Changes of the groups
@@ -422,7 +455,7 @@ def _apply_store_events(
     state: PeersSession,
     events: Iterable[KeyValue | Deleted],
     now: float,
-    rules: SessionRules,
+    rules: SessionSettings,
     *,
     is_initial_snapshot: bool = False,
 ) -> EventResult:
@@ -430,8 +463,8 @@ def _apply_store_events(
     for event in events:
         if (parsed := keys.parse_group_key(event.key)) is not None:
             by_group.setdefault(parsed.group, []).append(event)
-        elif event.key == keys.OFFSET_KEY:
-            state = replace(state, token_offset=read_offset(event))
+        elif event.key == keys.REVISION_OFFSET_KEY:
+            state = replace(state, token_offset=parse_revision_offset(event))
     effects: list[Effect] = []
     touched: dict[int, None] = {}
     for name, found in by_group.items():
@@ -447,12 +480,12 @@ def _apply_store_events(
         state, adopted = _adopt_unknown_members(state, name, change, now, rules)
         effects += adopted
         for identifier in change.affected_identifiers:
-            touched |= dict.fromkeys(state.member_numbers.get((name, identifier), ()))
+            touched |= dict.fromkeys(state.connection_numbers_by_key.get((name, identifier), ()))
     return state, effects, touched
 
 
 def _adopt_unknown_members(
-    state: PeersSession, name: str, change: GroupChange, now: float, rules: SessionRules
+    state: PeersSession, name: str, change: GroupChange, now: float, rules: SessionSettings
 ) -> SessionStep:
     """Track as local members those that have keys under the daemon's lease but are unknown to it.
 
@@ -463,10 +496,12 @@ def _adopt_unknown_members(
         member = state.groups[name].members[peer.identifier]
         if state.lease is None or member.lease != state.lease.number:
             continue
-        own = (state.local_members[number] for number in state.member_numbers.get((name, peer.identifier), ()))
+        own = (
+            state.local_members[number] for number in state.connection_numbers_by_key.get((name, peer.identifier), ())
+        )
         if any(each.peer.is_same_process(peer) for each in own):
             continue
-        number = state.last_adopted_number - 1
+        number = state.last_adopted_member_number - 1
         # The predecessor may have told it until then that it leads.
         until = now + rules.ttl_s
         local = LocalMember(
@@ -482,12 +517,12 @@ def _adopt_unknown_members(
             effects.append(WatchProcess(number=number, process=peer.process))
         else:
             local = replace(local, end_reason="its machine was restarted", leads_until=0.0)
-        state = replace(state, last_adopted_number=number).with_local_member(number, local)
+        state = replace(state, last_adopted_member_number=number).with_local_member(number, local)
     return state, effects
 
 
 def _iter_known_keys(state: PeersSession) -> Iterable[str]:
-    yield keys.OFFSET_KEY
+    yield keys.REVISION_OFFSET_KEY
     for name, group in state.groups.items():
         yield from (keys.build_member_key(name, each) for each in group.members)
         yield from group.candidates
@@ -496,7 +531,7 @@ def _iter_known_keys(state: PeersSession) -> Iterable[str]:
 # Requests, and errors of the store
 
 
-def _plan_store_requests(state: PeersSession, now: float, rules: SessionRules) -> tuple[PeersSession, list[Request]]:
+def _plan_store_requests(state: PeersSession, now: float, rules: SessionSettings) -> tuple[PeersSession, list[Request]]:
     # A list counts only while the lease certainly lasts.
     following, found = follower.take_due_requests(
         state.follower, now, rules, may_list=state.has_valid_lease(now, rules)
@@ -504,13 +539,15 @@ def _plan_store_requests(state: PeersSession, now: float, rules: SessionRules) -
     if following is not state.follower:
         state = replace(state, follower=following)
     requests: list[Request] = [*found]
-    must_shut_out = state.is_taking_over_lease and state.takeover_change is None and not state.has_shut_out_predecessor
+    must_shut_out = (
+        state.is_taking_over_lease and state.takeover_change_number is None and not state.has_fenced_previous_daemon
+    )
     if must_shut_out and state.lease is not None and state.is_current and state.is_listed_since_lease_lapse:
         key, number = keys.build_daemon_key(state.lease.number), state.last_change_number + 1
-        condition = HasRevision(key=key, mod_revision=state.daemon_revision)
+        condition = HasRevision(key=key, mod_revision=state.daemon_key_revision)
         put = Put(key=key, value="", lease=state.lease.number)
         requests.append(ChangeStore(number=number, operations=(put,), conditions=(condition,)))
-        state = replace(state, last_change_number=number, takeover_change=number)
+        state = replace(state, last_change_number=number, takeover_change_number=number)
     return state, requests
 
 

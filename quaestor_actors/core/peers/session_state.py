@@ -8,12 +8,17 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from quaestor_actors.core import follower
-from quaestor_actors.core.follower import GrantedLease, KeyFollower
+from quaestor_actors.core.follower import GrantedLease, KeyWatcherState
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.peers.group import GroupChange, GroupState
 from quaestor_actors.core.peers.peer import PeerRecord
 from quaestor_actors.core.process_id import ProcessId
-from quaestor_actors.core.store_requests import ChangeFailed, ChangeStore, StoreChanged, compute_refresh_interval_s
+from quaestor_actors.core.store_requests import (
+    ChangeStore,
+    TransactionFailed,
+    TransactionFinished,
+    compute_lease_renewal_interval_s,
+)
 from quaestor_actors.core.table import PersistentMap
 
 if TYPE_CHECKING:
@@ -23,7 +28,7 @@ MemberIndexKey = tuple[str, str] | Location
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SessionRules:
+class SessionSettings:
     """The settings of a peers daemon's session with etcd.
 
     Times are seconds.
@@ -35,12 +40,12 @@ class SessionRules:
     """The lease's time to live. A lost host, or a silent member, is replaced after this time."""
 
     @property
-    def refresh_s(self) -> float:
+    def refresh_interval_s(self) -> float:
         """The seconds between two renewals of the lease, and between two heartbeats of a member."""
-        return compute_refresh_interval_s(self.ttl_s)
+        return compute_lease_renewal_interval_s(self.ttl_s)
 
     @property
-    def margin_s(self) -> float:
+    def lease_margin_s(self) -> float:
         """The number of seconds before the end of the lease at which its members stop leading."""
         return follower.compute_lease_margin_s(self.ttl_s)
 
@@ -61,7 +66,7 @@ class LocalMember:
     """The time of the member's last heartbeat."""
     has_joined: bool = False
     """Whether the member was told that it has joined."""
-    refusal_deadline: float = inf
+    join_refusal_deadline: float = inf
     """The time at which the join is refused if another member still has the same identifier.
 
     It is infinite if no other member has the identifier.
@@ -74,7 +79,7 @@ class LocalMember:
     """The time until which the member may believe that it leads."""
     stop_reason: str = ""
     """The reason why the member was asked to stop leading, or empty if it was not asked."""
-    has_stopped: bool = False
+    has_stopped_leading: bool = False
     """Whether the member's current election key can never make it leader again.
 
     Either it has stopped, or the daemon has asked etcd to delete the key. Such a request may take effect at any later
@@ -82,7 +87,7 @@ class LocalMember:
     """
     end_reason: str = ""
     """The reason why the membership has ended, or empty if it continues."""
-    pending_change: int | None = None
+    pending_change_number: int | None = None
     """The number of the etcd transaction on the member's keys that is in flight, if any."""
     next_change_at: float = 0.0
     """The earliest time for the next etcd transaction on the member's keys."""
@@ -103,7 +108,7 @@ class LocalMember:
         """The locations at which the member serves."""
         return self.peer.services
 
-    def is_silent(self, now: float, rules: SessionRules) -> bool:
+    def has_heartbeat_timed_out(self, now: float, rules: SessionSettings) -> bool:
         """Return whether the member has sent no heartbeat for the lease's time to live.
 
         Heartbeats begin when the member is told that it has joined.
@@ -112,7 +117,7 @@ class LocalMember:
 
     @property
     def index_keys(self) -> Iterable[MemberIndexKey]:
-        """The keys under which `PeersSession.member_numbers` lists the member."""
+        """The keys under which `PeersSession.connection_numbers_by_key` lists the member."""
         yield self.name
         yield from dict.fromkeys(self.services)
 
@@ -121,8 +126,8 @@ class LocalMember:
 class PendingHandOver:
     """A request for a change of leader that has not been answered yet."""
 
-    requester: int
-    request: int
+    requester_connection_number: int
+    request_number: int
     group: str
     to: str
     token: int
@@ -136,14 +141,14 @@ class PendingHandOver:
 class PeersSession:
     """The state of a peers daemon for one etcd. Times are seconds of a clock that runs during a suspend."""
 
-    follower: KeyFollower = field(default_factory=KeyFollower)
+    follower: KeyWatcherState = field(default_factory=KeyWatcherState)
     change_failed_at: float = -inf
     """The time at which a change of the store last failed."""
     groups: PersistentMap[str, GroupState] = field(default_factory=PersistentMap)
     token_offset: int = 0
     """The offset that is added to etcd revisions to give the fencing tokens that members see.
 
-    It is the value of `keys.OFFSET_KEY`. The tokens in this state are the store's plain revisions.
+    It is the value of `keys.REVISION_OFFSET_KEY`. The tokens in this state are the store's plain revisions.
     """
     is_listed_since_lease_lapse: bool = False
     """Whether the groups' keys have been re-read since the lease last may have expired.
@@ -157,7 +162,7 @@ class PeersSession:
 
     Meanwhile, members get no updates, and those that lead keep leading.
     """
-    daemon_revision: int = 0
+    daemon_key_revision: int = 0
     """The revision of the daemon's own etcd key, which every transaction has as a condition.
 
     It is 0 if no daemon has inherited the lease. `keys.build_daemon_key` builds the key.
@@ -167,7 +172,7 @@ class PeersSession:
 
     Members without a connection have negative numbers.
     """
-    member_numbers: PersistentMap[MemberIndexKey, tuple[int, ...]] = field(default_factory=PersistentMap)
+    connection_numbers_by_key: PersistentMap[MemberIndexKey, tuple[int, ...]] = field(default_factory=PersistentMap)
     """The connection numbers of the local members, indexed by member name and by location.
 
     Usually there is one number for each.
@@ -175,15 +180,15 @@ class PeersSession:
     members_by_pending_change: PersistentMap[int, int] = field(default_factory=PersistentMap)
     """The member's connection number for each etcd transaction in flight, by transaction number."""
     last_change_number: int = 0
-    last_adopted_number: int = 0
-    takeover_change: int | None = None
+    last_adopted_member_number: int = 0
+    takeover_change_number: int | None = None
     """The number of the etcd transaction that takes over the previous daemon's lease, while in flight."""
-    has_shut_out_predecessor: bool = False
+    has_fenced_previous_daemon: bool = False
     """Whether the previous daemon's requests can no longer take effect, while the watch still lags behind.
 
     The watch has yet to deliver the changes from before the takeover of the lease.
     """
-    hand_overs: tuple[PendingHandOver, ...] = ()
+    pending_hand_overs: tuple[PendingHandOver, ...] = ()
     next_check_at: float = inf
     """The earliest time at which a local member must be reconciled, even if no event arrives."""
 
@@ -200,14 +205,14 @@ class PeersSession:
     @property
     def is_current(self) -> bool:
         """Whether the groups' keys have been read from etcd, so that the watch can continue from there."""
-        return self.follower.is_current
+        return self.follower.are_keys_up_to_date
 
     @property
     def last_error(self) -> str:
         """The reason why the store does not answer, or empty if it answers."""
         return "" if self.follower.outage is None else self.follower.outage.reason
 
-    def has_valid_lease(self, now: float, rules: SessionRules) -> bool:
+    def has_valid_lease(self, now: float, rules: SessionSettings) -> bool:
         """Return whether the lease is certain to be still valid, so that members may lead under it."""
         return self.follower.has_valid_lease(now, rules)
 
@@ -227,14 +232,14 @@ class PeersSession:
         )
         if number in self.local_members:
             return state
-        member_numbers = self.member_numbers
+        member_numbers = self.connection_numbers_by_key
         for each in local.index_keys:
             member_numbers = member_numbers.with_entry(each, (*member_numbers.get(each, ()), number))
-        return replace(state, member_numbers=member_numbers)
+        return replace(state, connection_numbers_by_key=member_numbers)
 
     def drop_local_member(self, number: int) -> PeersSession:
         """Return a copy of the session from which a local member is removed."""
-        local, member_numbers = self.local_members[number], self.member_numbers
+        local, member_numbers = self.local_members[number], self.connection_numbers_by_key
         for each in local.index_keys:
             others = tuple(other for other in member_numbers[each] if other != number)
             member_numbers = (
@@ -242,13 +247,13 @@ class PeersSession:
             )
         members_by_pending_change = (
             self.members_by_pending_change
-            if local.pending_change is None
-            else self.members_by_pending_change.with_key_removed(local.pending_change)
+            if local.pending_change_number is None
+            else self.members_by_pending_change.with_key_removed(local.pending_change_number)
         )
         return replace(
             self,
             local_members=self.local_members.with_key_removed(number),
-            member_numbers=member_numbers,
+            connection_numbers_by_key=member_numbers,
             members_by_pending_change=members_by_pending_change,
         )
 
@@ -317,17 +322,17 @@ class HandOverRequested:
     """A member or an operator asks a group's leader to pass the leadership to another member."""
 
     number: int
-    request: int = 0
+    request_number: int = 0
     """The number of the request, which is returned with the answer."""
     group: str
     to: str
-    by: str
+    requester: str
 
 
 Event = (
-    follower.FollowerEvent
-    | StoreChanged
-    | ChangeFailed
+    follower.KeyWatcherEvent
+    | TransactionFinished
+    | TransactionFailed
     | JoinRequested
     | HeartbeatReceived
     | PeerUpdated
@@ -417,7 +422,7 @@ class HandOverAnswered:
     """Tell the requester of a leadership hand-over who leads now, or why the request failed."""
 
     number: int
-    request: int
+    request_number: int
     to: str = ""
     """The new leader."""
     kind: FailureKind | None = None
@@ -425,7 +430,7 @@ class HandOverAnswered:
     reason: str = ""
 
 
-Request = follower.FollowerRequest | ChangeStore
+Request = follower.KeyWatcherRequest | ChangeStore
 Effect = (
     Request
     | WatchProcess

@@ -50,13 +50,15 @@ class WriteSlotPool:
     free_slots: tuple[WriteSlot, ...] = ()
     unresolved_slots: tuple[WriteSlot, ...] = ()
     """The slots of writes whose outcome is unknown. They are not used again."""
-    last_number: int = 0
+    last_slot_number: int = 0
 
     def acquire(self) -> tuple[WriteSlotPool, WriteSlot]:
         """Take a slot for a write, and return the updated pool and the slot."""
         if self.free_slots:
             return replace(self, free_slots=self.free_slots[:-1]), self.free_slots[-1]
-        return replace(self, last_number=self.last_number + 1), WriteSlot(key=f"{self.prefix}{self.last_number + 1}")
+        return replace(self, last_slot_number=self.last_slot_number + 1), WriteSlot(
+            key=f"{self.prefix}{self.last_slot_number + 1}"
+        )
 
     def release(self, slot: WriteSlot) -> WriteSlotPool:
         """Return the pool with the slot free again, after a write whose outcome is known.
@@ -78,12 +80,12 @@ class WriteSlotPool:
         """Return the pool without its free slots. When one slot is lost, the other free ones may be, too."""
         return replace(self, free_slots=())
 
-    def plan_closing(self) -> tuple[tuple[WriteSlot, ...], tuple[Operation, ...]]:
+    def plan_unresolved_slot_deletion(self) -> tuple[tuple[WriteSlot, ...], tuple[Operation, ...]]:
         """Return the next batch of unresolved slots, and the etcd operations that delete their keys."""
         slots = self.unresolved_slots[:MAX_OPERATIONS]
         return slots, tuple(Delete(key=each.key) for each in slots)
 
-    def forget_closed(self, slots: Collection[WriteSlot]) -> WriteSlotPool:
+    def forget_deleted_slots(self, slots: Collection[WriteSlot]) -> WriteSlotPool:
         """Return the pool without the given unresolved slots, whose keys have been deleted."""
         return replace(self, unresolved_slots=tuple(each for each in self.unresolved_slots if each not in slots))
 

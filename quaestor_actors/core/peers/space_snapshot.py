@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 from quaestor_actors.core.etcd.space import DatabaseSpace
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.snapshot import SpaceSnapshot
+    from quaestor_actors.cluster.snapshot import EtcdSpaceSnapshot
 
 
-def describe_database_space(space: DatabaseSpace | None) -> SpaceSnapshot | None:
+def describe_database_space(space: DatabaseSpace | None) -> EtcdSpaceSnapshot | None:
     """Return the size, usage and quota of an etcd database as JSON data, or None if they are unknown."""
     if space is None:
         return None

@@ -77,6 +77,6 @@ def deregister(registry: LocalRegistry, owner: str, registrations: Iterable[Regi
     return replace(registry, entries=MappingProxyType(entries))
 
 
-def give_up_waiting(registry: LocalRegistry) -> LocalRegistry:
+def stop_waiting_for_owners(registry: LocalRegistry) -> LocalRegistry:
     """Stop waiting for owners that have not announced their registrations."""
     return replace(registry, awaited_owners=frozenset())

@@ -18,7 +18,7 @@ PREFIX = "services/"
 _HIGHEST_PORT = 65535
 _KEY_PART_COUNT = 5
 _ESCAPE_SEQUENCE = re.compile("%2F|%25")
-_PORT = re.compile("[1-9][0-9]{0,4}")
+_PORT_PATTERN = re.compile("[1-9][0-9]{0,4}")
 
 
 def build_location_key(location: Location) -> str:
@@ -36,7 +36,7 @@ def parse_location_key(key: str) -> Location | None:
     if not service or not host or scheme not in {"http", "https"}:
         return None
     # ASCII digits alone: int() takes those of every script.
-    if not _PORT.fullmatch(port) or int(port) > _HIGHEST_PORT:
+    if not _PORT_PATTERN.fullmatch(port) or int(port) > _HIGHEST_PORT:
         return None
     location = Location(
         scope=unescape_key_part(scope),

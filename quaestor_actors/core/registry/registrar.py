@@ -13,24 +13,24 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from quaestor_actors.core import follower
-from quaestor_actors.core.follower import FollowerUpdate, GrantedLease, KeyFollower, LeaseLoss
+from quaestor_actors.core.follower import GrantedLease, KeyWatcherState, KeyWatcherUpdate, LeaseLoss
 from quaestor_actors.core.location import ClientTls, Location, Registration
 from quaestor_actors.core.registry.location_key import build_location_key, parse_location_key
 from quaestor_actors.core.registry.registrar_state import (
     Effect,
     Event,
-    HeldLocation,
     LogWarning,
-    NotifyFollowers,
+    NotifySubscribers,
     OwnRegistrationsChanged,
     OwnRegistrationsComplete,
-    RegistrarRules,
+    RegistrarSettings,
     RegistrarState,
     StoredLocation,
+    VanishedLocation,
 )
 from quaestor_actors.core.states import StoreConnectionState
 from quaestor_actors.core.store import MAX_OPERATIONS, NO_LEASE, KeyValue, Listing, WatchBatch
-from quaestor_actors.core.store_requests import RevokeLease, WriteDone, WriteFailed, WriteKeys
+from quaestor_actors.core.store_requests import KeyWriteFailed, KeyWriteSucceeded, RevokeLease, WriteKeys
 
 MIN_OUTAGE_S = 1.0
 """The seconds after which a store error counts as an outage.
@@ -38,10 +38,10 @@ MIN_OUTAGE_S = 1.0
 Before that, no lease has ended, and the error is not reported.
 """
 
-MIN_REWRITE_INTERVAL_S = 1.0
+MIN_KEY_REWRITE_INTERVAL_S = 1.0
 """The minimum seconds between two writes of a key that another client keeps deleting."""
 
-TouchedLocations = set[Location] | None
+ChangedLocations = set[Location] | None
 """The locations whose registration may have changed, or None for all locations."""
 
 _NO_TLS = ClientTls()
@@ -65,9 +65,9 @@ def create_registrar(
         kept_incarnations: the predecessor's incarnations, so that subscribers see the same incarnations.
     """
     return RegistrarState(
-        fallback=tuple(fallback),
+        fallback_registrations=tuple(fallback),
         kept_incarnations=dict(kept_incarnations or {}),
-        follower=KeyFollower(lease=None if lease == NO_LEASE else GrantedLease(number=lease, ends_at=now)),
+        follower=KeyWatcherState(lease=None if lease == NO_LEASE else GrantedLease(number=lease, expires_at=now)),
         previous_lease=previous_lease,
         own_leases=frozenset({lease, previous_lease} - {NO_LEASE}),
         created_at=now,
@@ -75,32 +75,32 @@ def create_registrar(
 
 
 def decide(
-    state: RegistrarState, event: Event, now: float, rules: RegistrarRules
+    state: RegistrarState, event: Event, now: float, rules: RegistrarSettings
 ) -> tuple[RegistrarState, list[Effect]]:
     """Apply one event to the registrar, and return the new state and the effects to perform."""
     state, touched, effects = _handle_event(state, event, now, rules)
     state = _clear_error_if_recovered(state, now, rules)
-    state, expired = _drop_expired_holds(state, now)
+    state, expired = _drop_locations_after_grace(state, now)
     touched = None if touched is None else touched | expired
     following, requests = follower.take_due_requests(state.follower, now, rules)
     state = replace(state, follower=following)
     state, writes = _plan_next_write(state, now)
     state, revocations = _plan_lease_revocation(state)
     effects += [*requests, *writes, *revocations]
-    if _may_notify(state, now, rules):
-        state, notifications = notify_followers(state, touched, rules)
+    if _can_notify_subscribers(state, now, rules):
+        state, notifications = notify_subscribers(state, touched, rules)
         effects += notifications
     return state, effects
 
 
-def compute_next_deadline(state: RegistrarState, now: float, rules: RegistrarRules) -> float | None:
+def compute_next_deadline(state: RegistrarState, now: float, rules: RegistrarSettings) -> float | None:
     """Return when the next ClockAdvanced is due after a decision at `now`, or None if no timer is needed."""
     times = [
         *follower.list_deadlines(state.follower, rules),
-        *(held.expires_at for held in state.held_locations.values()),
+        *(held.expires_at for held in state.vanished_locations.values()),
     ]
-    if state.view is None and state.is_complete:
-        times.append(state.created_at + rules.first_view_wait_s)
+    if state.view is None and state.has_all_own_registrations:
+        times.append(state.created_at + rules.first_listing_timeout_s)
     if state.rewrite_at is not None:
         times.append(state.rewrite_at)
     if state.last_error is not None:
@@ -113,7 +113,7 @@ def compute_next_deadline(state: RegistrarState, now: float, rules: RegistrarRul
 
 def classify_store_state(state: RegistrarState, now: float) -> StoreConnectionState:
     """Return the state of the connection to the store, as it is shown to users."""
-    if state.has_listed:
+    if state.has_listed_store_keys:
         return StoreConnectionState.DEGRADED if _is_outage(state, now) else StoreConnectionState.FOLLOWING
     return StoreConnectionState.CONNECTING if state.view is None else StoreConnectionState.FALLBACK
 
@@ -122,34 +122,34 @@ def classify_store_state(state: RegistrarState, now: float) -> StoreConnectionSt
 
 
 def _handle_event(
-    state: RegistrarState, event: Event, now: float, rules: RegistrarRules
-) -> tuple[RegistrarState, TouchedLocations, list[Effect]]:
+    state: RegistrarState, event: Event, now: float, rules: RegistrarSettings
+) -> tuple[RegistrarState, ChangedLocations, list[Effect]]:
     match event:
         case OwnRegistrationsChanged():
-            return *_apply_own_changes(state, event), []
+            return *_apply_own_registration_changes(state, event), []
         case OwnRegistrationsComplete():
-            return replace(state, is_complete=True), None, []
-        case WriteDone():
+            return replace(state, has_all_own_registrations=True), None, []
+        case KeyWriteSucceeded():
             # A key without lease was in the view as another cluster's; now it is ours.
             return (
                 _handle_write_done(state, event, now),
                 {found for key in event.put_keys if (found := parse_location_key(key))},
                 [],
             )
-        case WriteFailed():
+        case KeyWriteFailed():
             state = _handle_write_failure(state, event, now)
-            return _apply_follower_update(
+            return _apply_store_update(
                 state, *follower.lose_lease(state.follower, event.expired_lease, now), now, rules
             )
         case _:
-            return _apply_follower_update(
-                state, *follower.handle_follower_event(state.follower, event, now, rules), now, rules
+            return _apply_store_update(
+                state, *follower.handle_key_watcher_event(state.follower, event, now, rules), now, rules
             )
 
 
-def _apply_own_changes(
+def _apply_own_registration_changes(
     state: RegistrarState, event: OwnRegistrationsChanged
-) -> tuple[RegistrarState, TouchedLocations]:
+) -> tuple[RegistrarState, ChangedLocations]:
     own = dict(state.own_registrations)
     for location in event.removed_locations:
         own.pop(build_location_key(location), None)
@@ -158,12 +158,12 @@ def _apply_own_changes(
     dirty = state.dirty_keys | {build_location_key(location) for location in touched}
     # A held location that is registered here is no longer another cluster's.
     held = {
-        location: each for location, each in state.held_locations.items() if build_location_key(location) not in own
+        location: each for location, each in state.vanished_locations.items() if build_location_key(location) not in own
     }
-    return replace(state, own_registrations=own, dirty_keys=dirty, held_locations=held), touched
+    return replace(state, own_registrations=own, dirty_keys=dirty, vanished_locations=held), touched
 
 
-def _handle_write_failure(state: RegistrarState, event: WriteFailed, now: float) -> RegistrarState:
+def _handle_write_failure(state: RegistrarState, event: KeyWriteFailed, now: float) -> RegistrarState:
     following = follower.with_outage(state.follower, event.reason, now)
     return replace(
         state,
@@ -178,31 +178,31 @@ def _handle_write_failure(state: RegistrarState, event: WriteFailed, now: float)
 # The content of the store
 
 
-def _apply_follower_update(
-    state: RegistrarState, following: KeyFollower, update: FollowerUpdate, now: float, rules: RegistrarRules
-) -> tuple[RegistrarState, TouchedLocations, list[Effect]]:
+def _apply_store_update(
+    state: RegistrarState, following: KeyWatcherState, update: KeyWatcherUpdate, now: float, rules: RegistrarSettings
+) -> tuple[RegistrarState, ChangedLocations, list[Effect]]:
     before, state = state.follower, replace(state, follower=following)
     if state.lease != NO_LEASE and state.lease not in state.own_leases:
         state = replace(state, own_leases=state.own_leases | {state.lease})
     match update:
         case Listing():
-            holds = update.revision < before.revision or _must_hold_vanished_locations(state, now)
-            state, warnings = _with_listing(state, update, now, rules, holds=holds)
+            holds = update.revision < before.revision or _should_keep_vanished_locations(state, now)
+            state, warnings = _apply_key_listing(state, update, now, rules, holds=holds)
             return state, None, [*warnings]
         case WatchBatch():
             if not before.is_watching:
-                state = _with_longer_holds(state, now, rules)
-            state, touched, warnings = _with_batch(state, update, now, rules)
+                state = _restart_grace_periods(state, now, rules)
+            state, touched, warnings = _apply_watch_batch(state, update, now, rules)
             return state, touched, [*warnings]
         case LeaseLoss.CERTAIN:
             # The cause may have ended the leases of others.
-            return replace(state, hold_until=now + rules.hold_s), set(), []
+            return replace(state, keep_vanished_until=now + rules.vanished_location_grace_s), set(), []
         case _:
             return state, set(), []
 
 
-def _with_listing(
-    state: RegistrarState, listing: Listing, now: float, rules: RegistrarRules, *, holds: bool
+def _apply_key_listing(
+    state: RegistrarState, listing: Listing, now: float, rules: RegistrarSettings, *, holds: bool
 ) -> tuple[RegistrarState, list[LogWarning]]:
     """Replace the stored locations by a full listing from etcd, and return the new state and warnings.
 
@@ -217,11 +217,15 @@ def _with_listing(
         else:
             stored[entry.key] = _build_stored_location(state, entry, location, keeps_incarnation=holds)
     held = {
-        location: each for location, each in state.held_locations.items() if build_location_key(location) not in stored
+        location: each
+        for location, each in state.vanished_locations.items()
+        if build_location_key(location) not in stored
     }
     if holds:
         held |= {
-            gone.location: HeldLocation(registration=_to_registration(gone, rules), expires_at=now + rules.hold_s)
+            gone.location: VanishedLocation(
+                registration=_to_registration(gone, rules), expires_at=now + rules.vanished_location_grace_s
+            )
             for key, gone in state.stored_locations.items()
             if key not in stored and _belongs_to_other_cluster(state, key, gone)
         }
@@ -236,19 +240,19 @@ def _with_listing(
         state,
         kept_incarnations=kept_incarnations,
         stored_locations=stored,
-        held_locations=held,
-        has_listed=True,
+        vanished_locations=held,
+        has_listed_store_keys=True,
         dirty_keys=dirty,
     )
     return state, warnings
 
 
-def _with_batch(
-    state: RegistrarState, batch: WatchBatch, now: float, rules: RegistrarRules
+def _apply_watch_batch(
+    state: RegistrarState, batch: WatchBatch, now: float, rules: RegistrarSettings
 ) -> tuple[RegistrarState, set[Location], list[LogWarning]]:
     """Apply a batch of etcd watch events, and return the new state, the changed locations and warnings."""
-    holds = _must_hold_vanished_locations(state, now)
-    stored, held = dict(state.stored_locations), dict(state.held_locations)
+    holds = _should_keep_vanished_locations(state, now)
+    stored, held = dict(state.stored_locations), dict(state.vanished_locations)
     touched: set[Location] = set()
     unknown_keys: list[str] = []
     for event in batch.events:
@@ -267,28 +271,30 @@ def _with_batch(
         elif before is not None:
             del stored[event.key]
             if holds and _belongs_to_other_cluster(state, event.key, before):
-                held[location] = HeldLocation(
-                    registration=_to_registration(before, rules), expires_at=now + rules.hold_s
+                held[location] = VanishedLocation(
+                    registration=_to_registration(before, rules), expires_at=now + rules.vanished_location_grace_s
                 )
     state, warnings = _warn_of_unknown_keys(state, unknown_keys)
     dirty = state.dirty_keys | {build_location_key(location) for location in touched}
-    state = replace(state, kept_incarnations=_with_kept_incarnations(state, stored, batch))
-    return replace(state, stored_locations=stored, held_locations=held, dirty_keys=dirty), touched, warnings
+    state = replace(state, kept_incarnations=_update_kept_incarnations(state, stored, batch))
+    return replace(state, stored_locations=stored, vanished_locations=held, dirty_keys=dirty), touched, warnings
 
 
-def _with_longer_holds(state: RegistrarState, now: float, rules: RegistrarRules) -> RegistrarState:
+def _restart_grace_periods(state: RegistrarState, now: float, rules: RegistrarSettings) -> RegistrarState:
     """Restart the grace period of the vanished locations when the store answers again after an outage."""
-    if not state.held_locations or not _is_outage(state, now):
+    if not state.vanished_locations or not _is_outage(state, now):
         return state
-    until = now + rules.hold_s
+    until = now + rules.vanished_location_grace_s
     return replace(
         state,
-        held_locations={location: replace(each, expires_at=until) for location, each in state.held_locations.items()},
+        vanished_locations={
+            location: replace(each, expires_at=until) for location, each in state.vanished_locations.items()
+        },
     )
 
 
-def _must_hold_vanished_locations(state: RegistrarState, now: float) -> bool:
-    return now < state.hold_until or _is_outage(state, now)
+def _should_keep_vanished_locations(state: RegistrarState, now: float) -> bool:
+    return now < state.keep_vanished_until or _is_outage(state, now)
 
 
 def _belongs_to_other_cluster(state: RegistrarState, key: str, stored: StoredLocation) -> bool:
@@ -298,7 +304,7 @@ def _belongs_to_other_cluster(state: RegistrarState, key: str, stored: StoredLoc
 def _build_stored_location(
     state: RegistrarState, entry: KeyValue, location: Location, *, keeps_incarnation: bool
 ) -> StoredLocation:
-    before, held = state.stored_locations.get(entry.key), state.held_locations.get(location)
+    before, held = state.stored_locations.get(entry.key), state.vanished_locations.get(location)
     created, incarnation = state.kept_incarnations.get(entry.key, (entry.create_revision, entry.create_revision))
     if created != entry.create_revision:
         incarnation = entry.create_revision
@@ -319,7 +325,7 @@ def _build_incarnation_pair(stored: StoredLocation) -> tuple[int, int]:
     return stored.create_revision, stored.incarnation
 
 
-def _with_kept_incarnations(
+def _update_kept_incarnations(
     state: RegistrarState, stored: Mapping[str, StoredLocation], batch: WatchBatch
 ) -> Mapping[str, tuple[int, int]]:
     changed = {event.key: stored.get(event.key) for event in batch.events}
@@ -343,30 +349,32 @@ def _warn_of_unknown_keys(state: RegistrarState, unknown_keys: list[str]) -> tup
 # The view of subscribers
 
 
-def _may_notify(state: RegistrarState, now: float, rules: RegistrarRules) -> bool:
+def _can_notify_subscribers(state: RegistrarState, now: float, rules: RegistrarSettings) -> bool:
     if state.view is not None:
         return True
-    return state.is_complete and (state.has_listed or now >= state.created_at + rules.first_view_wait_s)
+    return state.has_all_own_registrations and (
+        state.has_listed_store_keys or now >= state.created_at + rules.first_listing_timeout_s
+    )
 
 
-def _drop_expired_holds(state: RegistrarState, now: float) -> tuple[RegistrarState, set[Location]]:
+def _drop_locations_after_grace(state: RegistrarState, now: float) -> tuple[RegistrarState, set[Location]]:
     """Drop the vanished locations whose grace period is over, and return the new state and those locations.
 
     While the store does not answer, none expires: their owners cannot register again.
     """
     if not state.follower.is_watching:
         return state, set()
-    expired = {location for location, each in state.held_locations.items() if now >= each.expires_at}
+    expired = {location for location, each in state.vanished_locations.items() if now >= each.expires_at}
     if not expired:
         return state, expired
     return replace(
-        state, held_locations={key: each for key, each in state.held_locations.items() if key not in expired}
+        state, vanished_locations={key: each for key, each in state.vanished_locations.items() if key not in expired}
     ), expired
 
 
-def notify_followers(
-    state: RegistrarState, touched: Iterable[Location] | None, rules: RegistrarRules
-) -> tuple[RegistrarState, list[NotifyFollowers]]:
+def notify_subscribers(
+    state: RegistrarState, touched: Iterable[Location] | None, rules: RegistrarSettings
+) -> tuple[RegistrarState, list[NotifySubscribers]]:
     """Update the subscribers' view of the registry, and return the new state and any notification for them.
 
     Args:
@@ -391,44 +399,44 @@ def notify_followers(
     if not added and not removed:
         return state, []
     return replace(state, view=view), [
-        NotifyFollowers(is_snapshot=False, added_registrations=tuple(added), removed_locations=tuple(removed))
+        NotifySubscribers(is_snapshot=False, added_registrations=tuple(added), removed_locations=tuple(removed))
     ]
 
 
 def _rebuild_view_and_notify(
-    state: RegistrarState, rules: RegistrarRules
-) -> tuple[RegistrarState, list[NotifyFollowers]]:
-    view = {each.location: each for each in state.fallback} if not state.has_listed else {}
-    view |= {location: each.registration for location, each in state.held_locations.items()}
+    state: RegistrarState, rules: RegistrarSettings
+) -> tuple[RegistrarState, list[NotifySubscribers]]:
+    view = {each.location: each for each in state.fallback_registrations} if not state.has_listed_store_keys else {}
+    view |= {location: each.registration for location, each in state.vanished_locations.items()}
     others = (each for each in state.stored_locations.values() if each.lease not in state.own_leases)
     view |= {each.location: _to_registration(each, rules) for each in others}
     view |= {each.location: each for each in state.own_registrations.values()}
     before = state.view
     state = replace(state, view=view)
     if before is None:
-        return state, [NotifyFollowers(is_snapshot=True, added_registrations=tuple(view.values()))]
+        return state, [NotifySubscribers(is_snapshot=True, added_registrations=tuple(view.values()))]
     added = tuple(each for location, each in view.items() if before.get(location) != each)
     removed = tuple(location for location in before if location not in view)
     return state, [
-        NotifyFollowers(is_snapshot=False, added_registrations=added, removed_locations=removed)
+        NotifySubscribers(is_snapshot=False, added_registrations=added, removed_locations=removed)
     ] if added or removed else []
 
 
-def _find_registration(state: RegistrarState, location: Location, rules: RegistrarRules) -> Registration | None:
+def _find_registration(state: RegistrarState, location: Location, rules: RegistrarSettings) -> Registration | None:
     key = build_location_key(location)
     own, stored = state.own_registrations.get(key), state.stored_locations.get(key)
     if own is not None:
         return own
     if stored is not None and stored.lease not in state.own_leases:
         return _to_registration(stored, rules)
-    if (held := state.held_locations.get(location)) is not None:
+    if (held := state.vanished_locations.get(location)) is not None:
         return held.registration
-    if state.has_listed:
+    if state.has_listed_store_keys:
         return None
-    return next((each for each in state.fallback if each.location == location), None)
+    return next((each for each in state.fallback_registrations if each.location == location), None)
 
 
-def _to_registration(stored: StoredLocation, rules: RegistrarRules) -> Registration:
+def _to_registration(stored: StoredLocation, rules: RegistrarSettings) -> Registration:
     tls = rules.tls.get(stored.location.service_name, _NO_TLS) if stored.location.use_tls else _NO_TLS
     is_static = stored.lease == NO_LEASE
     return Registration(location=stored.location, incarnation=stored.incarnation, tls=tls, is_static=is_static)
@@ -442,14 +450,14 @@ def _is_outage(state: RegistrarState, now: float) -> bool:
     return state.last_error is not None and now >= state.last_error.since + MIN_OUTAGE_S
 
 
-def _clear_error_if_recovered(state: RegistrarState, now: float, rules: RegistrarRules) -> RegistrarState:
+def _clear_error_if_recovered(state: RegistrarState, now: float, rules: RegistrarSettings) -> RegistrarState:
     # After a failed write, the store is sound again only when the next one has succeeded.
     writes = state.has_last_write_succeeded or not (state.dirty_keys or state.is_writing)
     following = follower.clear_resolved_outage(state.follower)
     if state.last_error is None or following.outage is not None or not writes or state.lease == NO_LEASE:
         return state
-    hold_until = now + rules.hold_s if _is_outage(state, now) else state.hold_until
-    return replace(state, follower=following, hold_until=hold_until, has_last_write_succeeded=True)
+    hold_until = now + rules.vanished_location_grace_s if _is_outage(state, now) else state.keep_vanished_until
+    return replace(state, follower=following, keep_vanished_until=hold_until, has_last_write_succeeded=True)
 
 
 # Requests: what to write
@@ -463,7 +471,7 @@ def _plan_next_write(state: RegistrarState, now: float) -> tuple[RegistrarState,
     serving; it is put under our lease at once.
     """
     state = replace(state, rewrite_at=None)
-    if state.is_writing or not _may_write(state) or not state.dirty_keys or now < state.next_write_at:
+    if state.is_writing or not _can_write_to_store(state) or not state.dirty_keys or now < state.next_write_at:
         return state, []
     puts: list[tuple[str, str]] = []
     removals: list[tuple[str, int]] = []
@@ -473,15 +481,15 @@ def _plan_next_write(state: RegistrarState, now: float) -> tuple[RegistrarState,
         stored = state.stored_locations.get(key)
         if _needs_put(state, key):
             lease, at = state.recent_writes.get(key, (NO_LEASE, 0.0))
-            if lease == state.lease and now < at + MIN_REWRITE_INTERVAL_S:
-                rewrite_at.append(at + MIN_REWRITE_INTERVAL_S)
+            if lease == state.lease and now < at + MIN_KEY_REWRITE_INTERVAL_S:
+                rewrite_at.append(at + MIN_KEY_REWRITE_INTERVAL_S)
                 waiting.add(key)
             elif len(puts) < MAX_OPERATIONS:
                 puts.append((key, state.own_registrations[key].location.service_name))
             else:
                 waiting.add(key)
         elif stored is not None and _needs_removal(state, key):
-            if state.is_complete and len(removals) < MAX_OPERATIONS:
+            if state.has_all_own_registrations and len(removals) < MAX_OPERATIONS:
                 removals.append((key, stored.lease))
             else:
                 waiting.add(key)
@@ -493,7 +501,7 @@ def _plan_next_write(state: RegistrarState, now: float) -> tuple[RegistrarState,
     return replace(state, is_writing=True, pending_removals=removing), [write]
 
 
-def _handle_write_done(state: RegistrarState, done: WriteDone, now: float) -> RegistrarState:
+def _handle_write_done(state: RegistrarState, done: KeyWriteSucceeded, now: float) -> RegistrarState:
     """Return the registrar's state, updated with the keys that a successful write has put and deleted."""
     stored = dict(state.stored_locations)
     if done.revision > state.follower.revision:
@@ -513,7 +521,7 @@ def _handle_write_done(state: RegistrarState, done: WriteDone, now: float) -> Re
     return replace(state, stored_locations=stored, recent_writes=times, is_writing=False, has_last_write_succeeded=True)
 
 
-def _build_written_entries(state: RegistrarState, done: WriteDone) -> dict[str, StoredLocation]:
+def _build_written_entries(state: RegistrarState, done: KeyWriteSucceeded) -> dict[str, StoredLocation]:
     put = {}
     for key in done.put_keys:
         before = state.stored_locations.get(key)
@@ -555,7 +563,9 @@ def _belongs_in_store(state: RegistrarState, key: str) -> bool:
 
 def _plan_lease_revocation(state: RegistrarState) -> tuple[RegistrarState, list[RevokeLease]]:
     """Return the new state and an effect that revokes the previous registrar's lease once it has no keys."""
-    is_busy = state.is_writing or state.dirty_keys or not state.is_complete or not _may_write(state)
+    is_busy = (
+        state.is_writing or state.dirty_keys or not state.has_all_own_registrations or not _can_write_to_store(state)
+    )
     if (
         state.previous_lease == NO_LEASE
         or is_busy
@@ -565,9 +575,9 @@ def _plan_lease_revocation(state: RegistrarState) -> tuple[RegistrarState, list[
     return replace(state, previous_lease=NO_LEASE), [RevokeLease(lease=state.previous_lease)]
 
 
-def _may_write(state: RegistrarState) -> bool:
-    return state.lease != NO_LEASE and state.follower.is_lease_healthy and state.follower.is_current
+def _can_write_to_store(state: RegistrarState) -> bool:
+    return state.lease != NO_LEASE and state.follower.is_lease_healthy and state.follower.are_keys_up_to_date
 
 
 def _is_recent_write(write: tuple[int, float], now: float) -> bool:
-    return now < write[1] + MIN_REWRITE_INTERVAL_S
+    return now < write[1] + MIN_KEY_REWRITE_INTERVAL_S

@@ -10,23 +10,23 @@ from dataclasses import dataclass, field
 from types import MappingProxyType
 
 from quaestor_actors.core import follower
-from quaestor_actors.core.follower import KeyFollower, StoreOutage
+from quaestor_actors.core.follower import KeyWatcherState, StoreOutage
 from quaestor_actors.core.location import ClientTls, Location, Registration
 from quaestor_actors.core.store import NO_LEASE
-from quaestor_actors.core.store_requests import RevokeLease, WriteDone, WriteFailed, WriteKeys
+from quaestor_actors.core.store_requests import KeyWriteFailed, KeyWriteSucceeded, RevokeLease, WriteKeys
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RegistrarRules:
+class RegistrarSettings:
     """Settings of a registrar. Times are seconds."""
 
     ttl_s: float = 10.0
     """The lease's time to live: the store drops this machine's locations this long after its registrar is lost."""
-    refresh_s: float = 1.0
+    refresh_interval_s: float = 1.0
     """The seconds between two renewals of the lease, which also show whether the store answers."""
-    first_view_wait_s: float = 3.0
+    first_listing_timeout_s: float = 3.0
     """The seconds to wait for the store's first answer before subscribers get a view without it."""
-    hold_s: float = 3.0
+    vanished_location_grace_s: float = 3.0
     """The seconds for which other clusters' locations are still listed if they vanish just after an outage.
 
     Their owners had the outage, too.
@@ -48,7 +48,7 @@ class StoredLocation:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HeldLocation:
+class VanishedLocation:
     """Another cluster's location that vanished from etcd just after an outage, and is kept for a while."""
 
     registration: Registration
@@ -59,21 +59,21 @@ class HeldLocation:
 class RegistrarState:
     """The registrar's state. Treat mappings as read-only; times are seconds of the caller's monotonic clock."""
 
-    follower: KeyFollower = field(default_factory=KeyFollower)
+    follower: KeyWatcherState = field(default_factory=KeyWatcherState)
 
     own_registrations: Mapping[str, Registration] = field(default_factory=dict)
     """The registrations of this machine, by key."""
-    is_complete: bool = False
+    has_all_own_registrations: bool = False
     """Whether all agents of this machine have announced their registrations.
 
     Before that, nothing is deleted from the store.
     """
-    fallback: tuple[Registration, ...] = ()
+    fallback_registrations: tuple[Registration, ...] = ()
     """The registrations that subscribers get until the store answers for the first time."""
 
     stored_locations: Mapping[str, StoredLocation] = field(default_factory=dict)
     """The locations in the store, by key."""
-    has_listed: bool = False
+    has_listed_store_keys: bool = False
     """Whether the registrar has read the full list of keys from the store at least once."""
     kept_incarnations: Mapping[str, tuple[int, int]] = field(default_factory=dict)
     """The `create_revision` and the incarnation of each location that kept an older incarnation, by key.
@@ -102,9 +102,9 @@ class RegistrarState:
     rewrite_at: float | None = None
     """The earliest time at which a key that vanished just after being written may be written again."""
 
-    hold_until: float = 0.0
+    keep_vanished_until: float = 0.0
     """The time until which other clusters' locations get a grace period if they vanish from the store."""
-    held_locations: Mapping[Location, HeldLocation] = field(default_factory=dict)
+    vanished_locations: Mapping[Location, VanishedLocation] = field(default_factory=dict)
 
     view: Mapping[Location, Registration] | None = None
     """The registrations that subscribers have been sent, or None before the first notification."""
@@ -138,14 +138,16 @@ class OwnRegistrationsComplete:
     """All agents of this machine have announced their registrations."""
 
 
-Event = follower.FollowerEvent | OwnRegistrationsChanged | OwnRegistrationsComplete | WriteDone | WriteFailed
+Event = (
+    follower.KeyWatcherEvent | OwnRegistrationsChanged | OwnRegistrationsComplete | KeyWriteSucceeded | KeyWriteFailed
+)
 
 
 # Effects
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class NotifyFollowers:
+class NotifySubscribers:
     """Send the registry's subscribers the registrations to add or replace, and the locations to remove."""
 
     is_snapshot: bool
@@ -161,4 +163,4 @@ class LogWarning:
     text: str
 
 
-Effect = follower.FollowerRequest | RevokeLease | WriteKeys | NotifyFollowers | LogWarning
+Effect = follower.KeyWatcherRequest | RevokeLease | WriteKeys | NotifySubscribers | LogWarning

@@ -1,6 +1,6 @@
 """Estimates whether balancers that cannot be asked directly already know a new location.
 
-This is the registry's answer to an `OfferQuestion` on their behalf.
+This is the registry's answer to an `SuccessorOfferQuery` on their behalf.
 
 They are the balancers outside the cluster, of lost hosts, and of hosts with an earlier version. They watch the store.
 So the new location must be there, and they get a moment to check it.
@@ -8,17 +8,17 @@ So the new location must be there, and they get a moment to check it.
 
 from __future__ import annotations
 
-from quaestor_actors.core.offer_question import OfferQuestion
+from quaestor_actors.core.offer_question import SuccessorOfferQuery
 from quaestor_actors.core.registry.registrar_state import RegistrarState
 
-PROPAGATION_DELAY_S = 0.5
+BALANCER_PROPAGATION_DELAY_S = 0.5
 """The seconds that a balancer needs to read a new location from etcd and check its health and load.
 
 `recent_writes` keeps its entries for at least this long.
 """
 
 
-def find_objection(state: RegistrarState, question: OfferQuestion, now: float) -> str:
+def explain_unpropagated_location(state: RegistrarState, question: SuccessorOfferQuery, now: float) -> str:
     """Return why balancers that watch etcd may know the replaced locations but not yet the new one.
 
     The text is empty if there is no such reason.
@@ -38,6 +38,8 @@ def find_objection(state: RegistrarState, question: OfferQuestion, now: float) -
     written = state.recent_writes.get(keys[question.address])
     # The watch may bring a key before the answer to its write.
     is_recent = (
-        state.is_writing and state.last_error is None if written is None else now < written[1] + PROPAGATION_DELAY_S
+        state.is_writing and state.last_error is None
+        if written is None
+        else now < written[1] + BALANCER_PROPAGATION_DELAY_S
     )
     return f"has only just stored {subject}" if is_recent else ""

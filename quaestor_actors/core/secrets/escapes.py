@@ -20,7 +20,9 @@ _MAX_DECODING_STEPS: Final = 5
 That is enough for a URL in Python in JSON in JSON, and for the spaces that remain.
 """
 
-_SPACE_TRANSLATION: Final = bytes.maketrans(bytes([*range(0x1B), *range(0x1C, 0x20), 0x7F, ord("+")]), b" " * 33)
+_TO_SPACE_TRANSLATION_TABLE: Final = bytes.maketrans(
+    bytes([*range(0x1B), *range(0x1C, 0x20), 0x7F, ord("+")]), b" " * 33
+)
 """The translation table that turns `+` and control characters into spaces.
 
 Web forms write a space as `+`, and lines that were cleaned for a screen have spaces for control characters.
@@ -49,20 +51,20 @@ def encode_utf8(text: str) -> bytes:
         return text.encode(errors="replace")
 
 
-def decode_in_steps(text: bytes) -> list[bytes]:
+def decode_escape_layers(text: bytes) -> list[bytes]:
     """Decode a text's escape sequences layer by layer, and return the text after each step.
 
     The first result has the length of the text, and still has all its escapes.
     """
-    steps = [text.translate(_SPACE_TRANSLATION)]
+    steps = [text.translate(_TO_SPACE_TRANSLATION_TABLE)]
     while (
         len(steps) <= _MAX_DECODING_STEPS and (decoded := _ESCAPE_PATTERN.sub(_decode_escape, steps[-1])) != steps[-1]
     ):
-        steps.append(decoded.translate(_SPACE_TRANSLATION))
+        steps.append(decoded.translate(_TO_SPACE_TRANSLATION_TABLE))
     return steps
 
 
-def locate_before_decoding(spans: Iterable[Span], before: bytes) -> list[Span]:
+def map_spans_to_escaped_text(spans: Iterable[Span], before: bytes) -> list[Span]:
     """Map spans in a decoded text to their offsets in the text before that decoding step."""
     starts, escapes, shift = [0], [(0, 0, 0)], 0
     for found in _ESCAPE_PATTERN.finditer(before):

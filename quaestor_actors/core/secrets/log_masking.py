@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from quaestor_actors.core.secrets.masking import Masker
+from quaestor_actors.core.secrets.masking import SecretMasker
 
 _ELLIPSIS: Final = "…".encode()
 """The ellipsis that shows where a line was cut off, so that the masker also finds partial secrets."""
 
 
 def mask_lines(
-    masker: Masker, lines: Sequence[bytes], *, may_be_cut_at_start: bool, may_be_cut_at_end: bool
+    masker: SecretMasker, lines: Sequence[bytes], *, may_be_cut_at_start: bool, may_be_cut_at_end: bool
 ) -> list[bytes]:
     """Return consecutive lines with `***` in place of each secret.
 

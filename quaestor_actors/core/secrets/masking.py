@@ -10,12 +10,12 @@ from dataclasses import dataclass
 from functools import cached_property, lru_cache
 from typing import Final
 
-from quaestor_actors.core.secrets.configuration_masking import MASK
-from quaestor_actors.core.secrets.escapes import Span, decode_in_steps, encode_utf8, locate_before_decoding
+from quaestor_actors.core.secrets.configuration_masking import SECRET_MASK
+from quaestor_actors.core.secrets.escapes import Span, decode_escape_layers, encode_utf8, map_spans_to_escaped_text
 from quaestor_actors.core.secrets.secret_values import MIN_PASSWORD_LENGTH, MIN_SECRET_LENGTH, split_secret
 
-_KEY_BYTES: Final = 4
-_STRIDE: Final = MIN_SECRET_LENGTH - _KEY_BYTES + 1
+_INDEX_KEY_BYTES: Final = 4
+_SEARCH_STRIDE_BYTES: Final = MIN_SECRET_LENGTH - _INDEX_KEY_BYTES + 1
 """The distance in bytes between the positions at which a text is looked up in the index of secrets.
 
 Four bytes at every third position meet the start of each form of six bytes or more.
@@ -24,15 +24,15 @@ Four bytes at every third position meet the start of each form of six bytes or m
 _ELLIPSIS: Final = "…".encode()
 _ELLIPSIS_PATTERN: Final = re.compile(rb"\.{3,}|%s|%s" % (_ELLIPSIS, _ELLIPSIS[::-1]))
 """The pattern of an ellipsis that indicates truncated text, read forwards or backwards."""
-_CUT_WORD_PATTERN: Final = re.compile(rb"(?<![0-9A-Za-z])(?=(.{3,5}?)(\.{3}|%s))" % _ELLIPSIS)
+_TRUNCATED_WORD_PATTERN: Final = re.compile(rb"(?<![0-9A-Za-z])(?=(.{3,5}?)(\.{3}|%s))" % _ELLIPSIS)
 """The pattern of a word that an ellipsis truncates to fewer bytes than the index of secrets needs."""
-_PARTIAL_ESCAPE: Final = re.compile(rb"(?:\\[uUx]?[0-9a-fA-F]*|%[0-9a-fA-F]?|&#?\w*)$")
-_NOT_ASCII_RUN: Final = re.compile(r"[^\0-\x7f]+")
+_PARTIAL_ESCAPE_PATTERN: Final = re.compile(rb"(?:\\[uUx]?[0-9a-fA-F]*|%[0-9a-fA-F]?|&#?\w*)$")
+_NON_ASCII_RUN_PATTERN: Final = re.compile(r"[^\0-\x7f]+")
 _MAX_ESCAPE_LENGTH: Final = 10
-_URL_SAFE: Final = bytes.maketrans(b"+/", b"-_")
-_BASE64_WIDTHS: Final = (64, 76)
+_URL_SAFE_BASE64_TABLE: Final = bytes.maketrans(b"+/", b"-_")
+_BASE64_LINE_WIDTHS: Final = (64, 76)
 """The line widths at which `openssl base64` and `base64` wrap their output."""
-_BASE64_END: Final = re.compile(rb"[\w /-]={0,2}")
+_BASE64_END_PATTERN: Final = re.compile(rb"[\w /-]={0,2}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,25 +40,25 @@ class _SecretForm:
     """One form in which a secret may appear in output, such as plain, escaped, hex or base64."""
 
     text: bytes
-    is_word: bool = False
+    must_match_whole_word: bool = False
     """Whether this form of the secret is so short that it is masked only as a whole word."""
-    shares_first_character: bool = False
-    shares_last_character: bool = False
+    has_mixed_base64_start: bool = False
+    has_mixed_base64_end: bool = False
     """Whether the base64 character after this form mixes bits of the secret and of the following byte."""
 
     def compute_mask_span(self, text: bytes, start: int) -> Span:
         """Return the span of `text` to mask when this form of the secret begins at `start`."""
         end = start + len(self.text)
-        last = _BASE64_END.match(text, end) if self.shares_last_character else None
-        has_first = self.shares_first_character and _BASE64_END.fullmatch(text[start - 1 : start]) is not None
+        last = _BASE64_END_PATTERN.match(text, end) if self.has_mixed_base64_end else None
+        has_first = self.has_mixed_base64_start and _BASE64_END_PATTERN.fullmatch(text[start - 1 : start]) is not None
         return start - has_first, end if last is None else last.end()
 
 
-_FormIndex = dict[bytes, list[tuple[int, _SecretForm]]]
+_SecretFormIndex = dict[bytes, list[tuple[int, _SecretForm]]]
 """An index from four bytes near the start of a secret's form to their offset and that form."""
 
 
-class Masker:
+class SecretMasker:
     """Replaces a fixed set of secrets by `***` in lines of text.
 
     A line takes time in proportion to its length.
@@ -67,10 +67,10 @@ class Masker:
     def __init__(self, secrets: Iterable[str]) -> None:
         """Prepare for masking these secrets, such as the result of `select_secrets`."""
         parts = {part for secret in secrets for part in split_secret(secret)}
-        forms = {form for part in parts for form in _list_forms(part)}
-        self._long_forms = [form for form in forms if len(form.text) >= MIN_SECRET_LENGTH]
-        self._short_forms = [form for form in forms if MIN_PASSWORD_LENGTH <= len(form.text) < MIN_SECRET_LENGTH]
-        self._prefix_index = _build_index(self._long_forms)
+        forms = {form for part in parts for form in _list_secret_forms(part)}
+        self._long_secret_forms = [form for form in forms if len(form.text) >= MIN_SECRET_LENGTH]
+        self._short_secret_forms = [form for form in forms if MIN_PASSWORD_LENGTH <= len(form.text) < MIN_SECRET_LENGTH]
+        self._prefix_index = _build_secret_form_index(self._long_secret_forms)
 
     def mask(self, text: str) -> str:
         """Return a text with `***` in place of each secret."""
@@ -80,49 +80,53 @@ class Masker:
 
     def mask_bytes(self, text: bytes) -> bytes:
         """Return a line of a log with `***` in place of each secret. All other bytes stay as they are."""
-        if not self._long_forms:
+        if not self._long_secret_forms:
             return text
         spans: list[Span] = []
-        for step in reversed(decode_in_steps(text)):
-            spans = [*(locate_before_decoding(spans, step) if spans else ()), *self._find_secret_spans(step)]
+        for step in reversed(decode_escape_layers(text)):
+            spans = [*(map_spans_to_escaped_text(spans, step) if spans else ()), *self._find_secret_spans(step)]
         if not spans:
             return text
         pieces: list[bytes] = []
         visible_from = 0
         for start, end in sorted(spans):
             if start > visible_from or not pieces:
-                pieces += [text[visible_from:start], MASK.encode()]
+                pieces += [text[visible_from:start], SECRET_MASK.encode()]
             visible_from = max(visible_from, end)
         return b"".join([*pieces, text[visible_from:]])
 
     def _find_secret_spans(self, text: bytes) -> Iterator[Span]:
-        for start, form in _find_candidates(text, self._prefix_index):
+        for start, form in _find_possible_secret_starts(text, self._prefix_index):
             if text.startswith(form.text, start):
                 yield form.compute_mask_span(text, start)
-        for form in self._short_forms:
+        for form in self._short_secret_forms:
             start = -1
             while (start := text.find(form.text, start + 1)) >= 0:
                 end = start + len(form.text)
-                if not (form.is_word and (text[start - 1 : start].isalnum() or text[end : end + 1].isalnum())):
+                if not (
+                    form.must_match_whole_word and (text[start - 1 : start].isalnum() or text[end : end + 1].isalnum())
+                ):
                     yield form.compute_mask_span(text, start)
         if b"..." in text or _ELLIPSIS in text:
-            yield from _find_truncated_forms(text, self._prefix_index)
-            words = _CUT_WORD_PATTERN.finditer(text)
-            yield from ((word.start(), word.end(2)) for word in words if word[1] in self._short_prefixes)
+            yield from _find_truncated_secrets(text, self._prefix_index)
+            words = _TRUNCATED_WORD_PATTERN.finditer(text)
+            yield from ((word.start(), word.end(2)) for word in words if word[1] in self._short_secret_prefixes)
             yield from (
                 (len(text) - end, len(text) - start)
-                for start, end in _find_truncated_forms(text[::-1], self._suffix_index)
+                for start, end in _find_truncated_secrets(text[::-1], self._suffix_index)
             )
 
     @cached_property
-    def _short_prefixes(self) -> set[bytes]:
+    def _short_secret_prefixes(self) -> set[bytes]:
         return {
-            form.text[:length] for form in self._long_forms for length in range(MIN_PASSWORD_LENGTH, MIN_SECRET_LENGTH)
+            form.text[:length]
+            for form in self._long_secret_forms
+            for length in range(MIN_PASSWORD_LENGTH, MIN_SECRET_LENGTH)
         }
 
     @cached_property
-    def _suffix_index(self) -> _FormIndex:
-        return _build_index(_SecretForm(form.text[::-1]) for form in self._long_forms)
+    def _suffix_index(self) -> _SecretFormIndex:
+        return _build_secret_form_index(_SecretForm(form.text[::-1]) for form in self._long_secret_forms)
 
 
 def mask_secrets(text: str, secrets: Iterable[str]) -> str:
@@ -131,12 +135,12 @@ def mask_secrets(text: str, secrets: Iterable[str]) -> str:
 
 
 @lru_cache(maxsize=32)
-def prepare_masker(secrets: frozenset[str]) -> Masker:
+def prepare_masker(secrets: frozenset[str]) -> SecretMasker:
     """Return the masker for a set of secrets, from a cache that all callers share."""
-    return Masker(secrets)
+    return SecretMasker(secrets)
 
 
-def _list_forms(secret: str) -> Iterator[_SecretForm]:
+def _list_secret_forms(secret: str) -> Iterator[_SecretForm]:
     """Yield the secret itself, and the encodings of it that decoding escape sequences would not undo."""
     data = encode_utf8(secret)
     cleaned = "".join(each if each.isprintable() else " " for each in data.decode(errors="replace"))
@@ -147,10 +151,10 @@ def _list_forms(secret: str) -> Iterator[_SecretForm]:
         cleaned.encode(),
         re.sub("\ufffd+", "\ufffd", cleaned).encode(),
         *escaped,
-        *_list_lossy_forms(secret),
+        *_list_lossy_secret_forms(secret),
     }:
-        for step in decode_in_steps(written):
-            yield _SecretForm(step, is_word=len(step) < MIN_SECRET_LENGTH)
+        for step in decode_escape_layers(written):
+            yield _SecretForm(step, must_match_whole_word=len(step) < MIN_SECRET_LENGTH)
             # With their neighbours in a line, these signs at either end may look like an escape, and be decoded.
             if len(inner := step.strip(b"\\'\" ")) >= MIN_SECRET_LENGTH:
                 yield _SecretForm(inner)
@@ -159,12 +163,12 @@ def _list_forms(secret: str) -> Iterator[_SecretForm]:
     yield from _list_base64_forms(data)
 
 
-def _list_lossy_forms(secret: str) -> Iterator[bytes]:
+def _list_lossy_secret_forms(secret: str) -> Iterator[bytes]:
     """Yield the forms of a secret in which a lossy encoding has replaced the non-ASCII characters.
 
     A placeholder stands for each such byte, each such character, or each run of them.
     """
-    for text in (secret, encode_utf8(secret).decode("latin-1"), _NOT_ASCII_RUN.sub("\ufffd", secret)):
+    for text in (secret, encode_utf8(secret).decode("latin-1"), _NON_ASCII_RUN_PATTERN.sub("\ufffd", secret)):
         for sign in ("?", "\ufffd"):
             lossy = "".join(each if each.isascii() else sign for each in text)
             # Signs alone would mask every unreadable word.
@@ -180,38 +184,44 @@ def _list_base64_forms(data: bytes) -> Iterator[_SecretForm]:
     for before in range(3):
         bits = 8 * (before + len(data))
         known = binascii.b2a_base64(bytes(before) + data)[before and before + 1 : bits // 6]
-        for written in {known.replace(b"+", b" "), known.translate(_URL_SAFE)} if len(known) >= _KEY_BYTES else ():
-            yield _SecretForm(written, shares_first_character=before > 0, shares_last_character=bits % 6 != 0)
-            for width in _BASE64_WIDTHS if before == 0 and len(known) > min(_BASE64_WIDTHS) else ():
-                yield from (_SecretForm(written[at : at + width]) for at in range(0, len(written) - _KEY_BYTES, width))
+        for written in (
+            {known.replace(b"+", b" "), known.translate(_URL_SAFE_BASE64_TABLE)}
+            if len(known) >= _INDEX_KEY_BYTES
+            else ()
+        ):
+            yield _SecretForm(written, has_mixed_base64_start=before > 0, has_mixed_base64_end=bits % 6 != 0)
+            for width in _BASE64_LINE_WIDTHS if before == 0 and len(known) > min(_BASE64_LINE_WIDTHS) else ():
+                yield from (
+                    _SecretForm(written[at : at + width]) for at in range(0, len(written) - _INDEX_KEY_BYTES, width)
+                )
 
 
-def _build_index(forms: Iterable[_SecretForm]) -> _FormIndex:
-    index: _FormIndex = {}
+def _build_secret_form_index(forms: Iterable[_SecretForm]) -> _SecretFormIndex:
+    index: _SecretFormIndex = {}
     for form in forms:
-        for offset in range(_STRIDE):
-            index.setdefault(form.text[offset : offset + _KEY_BYTES], []).append((offset, form))
+        for offset in range(_SEARCH_STRIDE_BYTES):
+            index.setdefault(form.text[offset : offset + _INDEX_KEY_BYTES], []).append((offset, form))
     return index
 
 
-def _find_candidates(text: bytes, index: _FormIndex) -> list[tuple[int, _SecretForm]]:
+def _find_possible_secret_starts(text: bytes, index: _SecretFormIndex) -> list[tuple[int, _SecretForm]]:
     """Return the offsets in a text at which a secret may begin, each with the form that may be there."""
     return [
         (at - offset, form)
-        for at in range(0, len(text), _STRIDE)
-        if (key := text[at : at + _KEY_BYTES]) in index
+        for at in range(0, len(text), _SEARCH_STRIDE_BYTES)
+        if (key := text[at : at + _INDEX_KEY_BYTES]) in index
         for offset, form in index[key]
         if offset <= at
     ]
 
 
-def _find_truncated_forms(text: bytes, index: _FormIndex) -> Iterator[Span]:
+def _find_truncated_secrets(text: bytes, index: _SecretFormIndex) -> Iterator[Span]:
     """Yield the spans of secrets that an ellipsis cuts short, including the ellipsis."""
     cuts = [found.span() for found in _ELLIPSIS_PATTERN.finditer(text)]
-    for start, form in _find_candidates(text, index):
+    for start, form in _find_possible_secret_starts(text, index):
         for cut, end in cuts[(at := bisect_left(cuts, (start + MIN_SECRET_LENGTH, 0))) : at + 1]:
             if cut - start <= len(form.text) + _MAX_ESCAPE_LENGTH:
                 kept = text[start:cut]
-                whole = _PARTIAL_ESCAPE.sub(b"", kept)
+                whole = _PARTIAL_ESCAPE_PATTERN.sub(b"", kept)
                 if form.text.startswith(kept) or (len(whole) >= MIN_SECRET_LENGTH and form.text.startswith(whole)):
                     yield start, end

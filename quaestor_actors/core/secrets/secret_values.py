@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import Final
 from urllib.parse import unquote
 
-from quaestor_actors.core.secrets.configuration_masking import is_secret
+from quaestor_actors.core.secrets.configuration_masking import is_secret_name
 
 MIN_SECRET_LENGTH: Final = 6
 """The length below which a value is a secret only if its name suggests one.
@@ -26,21 +26,21 @@ MIN_PASSWORD_LENGTH: Final = 3
 Masking shorter values would make a line unreadable.
 """
 
-_EXTRA_SECRET_NAME: Final = re.compile(
+_SECRET_VARIABLE_NAME_PATTERN: Final = re.compile(
     r"hook|private|mnemonic|licen[cs]e|(?<![a-z])(?:pin|t?otp|seed|psk|keys)(?![a-z])", re.IGNORECASE
 )
 """The pattern of words that suggest a secret only in the name of an environment variable.
 
 In configuration keys, these words have other meanings.
 """
-_SETTING_NAME: Final = re.compile(
+_PLAIN_SETTING_NAME_PATTERN: Final = re.compile(
     r"(?:^|[_.-]|^PG)(?:env|environment|stage|mode|profiles?|active|level|format|host|hostname|hosts|domain|server|addr"
     r"|address|region|zone|tz|timezone|lang|locale|user|username|name|db|database|schema|bucket|queue|version|driver"
     r"|adapter|engine|backend|module|file|path|dir|directory|home|root)$",
     re.IGNORECASE,
 )
 """The pattern of variable names for ordinary settings, whose values are not masked if they are words."""
-_SETTING_SUFFIX: Final = re.compile(
+_PLAIN_SETTING_SUFFIX_PATTERN: Final = re.compile(
     r"[_.-](?:mode|type|class|method|algorithm|provider|realm|prefix|header|connection|disk|timeout|interval|lifetime"
     r"|expiry|expiration|ms|seconds|minutes|hours|days|bytes)$",
     re.IGNORECASE,
@@ -49,36 +49,44 @@ _SETTING_SUFFIX: Final = re.compile(
 
 The value of such a variable is not masked if it is a number or made of words.
 """
-_BOOLEAN_VALUE: Final = re.compile(r"true|false|yes|no|on|off|none|null|(?:en|dis)abled?", re.IGNORECASE)
-_COMMON_VALUE: Final = re.compile(
+_BOOLEAN_VALUE_PATTERN: Final = re.compile(r"true|false|yes|no|on|off|none|null|(?:en|dis)abled?", re.IGNORECASE)
+_COMMON_SETTING_VALUE_PATTERN: Final = re.compile(
     r"production|development|staging|testing|preview|sandbox|release|default|standard|require[d]?|prefer|always"
     r"|verbose|notice|warning|critical|information|console|stdout|stderr|postgres(?:ql)?|sqlite3?|[a-z]{2}_[a-z]{2}"
     r"|(?:c|[a-z]{2}_[a-z]{2})\.utf-?8|(?:africa|america|asia|australia|europe|pacific|etc)/[a-z_]+"
     r"|(?:localhost|\d{1,3}(?:\.\d{1,3}){3}|\[::1?\])?(?::\d{1,5})?|\d{1,5}(?:\.\d{1,3})?(?:ms|[smhd]|[kmg]i?b?)?",
     re.IGNORECASE,
 )
-_WORD: Final = r"(?:[A-Z]?[a-z]{1,15}+\d{0,4}+|[A-Z]{1,5}+|[a-z0-9]{1,5}+)(?![A-Za-z0-9])"
-_WORDS: Final = re.compile(rf"[./~]*+{_WORD}(?:[-_.,:/ ]++{_WORD})*+/?")
-_PATH: Final = re.compile(r"(?:~|\.{1,2})?/|[\w./-]+\.(?:ya?ml|json|toml|ini|conf|log|pem|crt|db|sock|txt|py|js)$")
-_LOWER_CASE_PATH: Final = re.compile(r"(?:/[._-]*+[a-z0-9]{1,11}+(?:[._-]++[a-z0-9]{1,11}+)*+[._-]*+){2,}+/?")
+_PLAIN_WORD_REGEX: Final = r"(?:[A-Z]?[a-z]{1,15}+\d{0,4}+|[A-Z]{1,5}+|[a-z0-9]{1,5}+)(?![A-Za-z0-9])"
+_PLAIN_WORDS_PATTERN: Final = re.compile(rf"[./~]*+{_PLAIN_WORD_REGEX}(?:[-_.,:/ ]++{_PLAIN_WORD_REGEX})*+/?")
+_FILE_PATH_PATTERN: Final = re.compile(
+    r"(?:~|\.{1,2})?/|[\w./-]+\.(?:ya?ml|json|toml|ini|conf|log|pem|crt|db|sock|txt|py|js)$"
+)
+_LOWER_CASE_PATH_PATTERN: Final = re.compile(r"(?:/[._-]*+[a-z0-9]{1,11}+(?:[._-]++[a-z0-9]{1,11}+)*+[._-]*+){2,}+/?")
 """The pattern of a lower-case path whose parts are too short to be secret tokens.
 
 The parts need not be words, as in temporary directories.
 """
-_ADDRESS: Final = re.compile(
+_URL_WITHOUT_LOGIN_PATTERN: Final = re.compile(
     r"(?:jdbc:)?(?P<scheme>[a-z][a-z0-9+]*+)://(?P<host>[a-z0-9_.,:\[\]-]*+)(?P<path>/[^?#@]*+)?", re.ASCII
 )
-_USUAL_ROUTE: Final = re.compile(r"(?:/(?:api|v\d+|graphql|health|metrics))*/?")
+_COMMON_URL_PATH_PATTERN: Final = re.compile(r"(?:/(?:api|v\d+|graphql|health|metrics))*/?")
 
-_LOGIN: Final = re.compile(r"(?:://|^)(?P<user>[^\s:/]*+):(?!//)(?P<password>\S+)@|://(?P<token>[^\s:/@]++)@")
-_USER_AND_PASSWORD: Final = re.compile(r"[^\s:/]++:(?!//)(?!\d{1,5}$)(?P<password>\S++)")
-_URL: Final = re.compile(r"://(?:[^\s/]*@)?[^\s/?#]*+")
-_ROUTE: Final = re.compile(r"https?://[^\s/?#]*+(?P<route>(?P<path>[^\s?#]*+)\S*+)")
-_ASSIGNMENT: Final = re.compile(r"(?<![\w.-])(?P<name>[\w.-]++)\s*+(?:=|:\s)\s*+")
-_VALUE: Final = re.compile(r"""'((?:\\.|[^'\\])*+)'|"([^"]*+)"|\{((?:[^}]|\}\})*+)\}|([^\s;&]++)""")
-_OPTION: Final = re.compile(r"(?<!\S)(?P<name>--?[\w.-]++|Bearer|Basic|Token) ++(?P<value>[^\s-]\S*+)")
+_URL_LOGIN_PATTERN: Final = re.compile(
+    r"(?:://|^)(?P<user>[^\s:/]*+):(?!//)(?P<password>\S+)@|://(?P<token>[^\s:/@]++)@"
+)
+_USER_AND_PASSWORD_PATTERN: Final = re.compile(r"[^\s:/]++:(?!//)(?!\d{1,5}$)(?P<password>\S++)")
+_URL_LOGIN_AND_HOST_PATTERN: Final = re.compile(r"://(?:[^\s/]*@)?[^\s/?#]*+")
+_HTTP_URL_PATH_PATTERN: Final = re.compile(r"https?://[^\s/?#]*+(?P<route>(?P<path>[^\s?#]*+)\S*+)")
+_ASSIGNMENT_PATTERN: Final = re.compile(r"(?<![\w.-])(?P<name>[\w.-]++)\s*+(?:=|:\s)\s*+")
+_ASSIGNED_VALUE_PATTERN: Final = re.compile(r"""'((?:\\.|[^'\\])*+)'|"([^"]*+)"|\{((?:[^}]|\}\})*+)\}|([^\s;&]++)""")
+_OPTION_WITH_VALUE_PATTERN: Final = re.compile(
+    r"(?<!\S)(?P<name>--?[\w.-]++|Bearer|Basic|Token) ++(?P<value>[^\s-]\S*+)"
+)
 _LONG_WORD_CHARACTER: Final = r"""[^\s,;:&=/?#@"'()]"""
-_LONG_WORD: Final = re.compile(rf"(?<!{_LONG_WORD_CHARACTER})(?![A-Za-z]++=[^\s=,;&]){_LONG_WORD_CHARACTER}{{8,}}")
+_LONG_WORD_PATTERN: Final = re.compile(
+    rf"(?<!{_LONG_WORD_CHARACTER})(?![A-Za-z]++=[^\s=,;&]){_LONG_WORD_CHARACTER}{{8,}}"
+)
 """The pattern of a word that is long enough to be a secret token.
 
 It leaves out the names of settings, such as `AccountName` in a connection string.
@@ -87,7 +95,7 @@ It leaves out the names of settings, such as `AccountName` in a connection strin
 
 def select_secrets(variables: Iterable[tuple[str, str]]) -> frozenset[str]:
     """Return the values that must be masked, given the names and values of variables."""
-    return frozenset(value for name, value in variables if not _is_harmless(name, value.strip()))
+    return frozenset(value for name, value in variables if not _is_non_secret_value(name, value.strip()))
 
 
 def select_credentials(variables: Iterable[tuple[str, str]], arguments: Sequence[str] = ()) -> frozenset[str]:
@@ -95,7 +103,7 @@ def select_credentials(variables: Iterable[tuple[str, str]], arguments: Sequence
 
     A whole environment is an example.
     """
-    found = set(_find_named_secrets(" ".join(arguments)))
+    found = set(_find_values_of_secret_names(" ".join(arguments)))
     for name, value in (*variables, *(("", argument) for argument in arguments)):
         if _is_secret_name(name) and name not in {"PWD", "OLDPWD"}:
             found.add(value)
@@ -110,37 +118,47 @@ def split_secret(secret: str) -> set[str]:
     for value in _find_secrets_in_json(secret):
         parts |= {value, *_find_secret_parts(value)}
     parts |= {unquote(part, errors="surrogateescape") for part in parts}
-    return {part for part in parts if len(part.strip()) >= MIN_PASSWORD_LENGTH and not _BOOLEAN_VALUE.fullmatch(part)}
+    return {
+        part
+        for part in parts
+        if len(part.strip()) >= MIN_PASSWORD_LENGTH and not _BOOLEAN_VALUE_PATTERN.fullmatch(part)
+    }
 
 
 def _is_secret_name(name: str) -> bool:
-    return is_secret(name) or _EXTRA_SECRET_NAME.search(name) is not None
+    return is_secret_name(name) or _SECRET_VARIABLE_NAME_PATTERN.search(name) is not None
 
 
-def _is_harmless(name: str, value: str) -> bool:
-    if len(value) < MIN_PASSWORD_LENGTH or _BOOLEAN_VALUE.fullmatch(value):
+def _is_non_secret_value(name: str, value: str) -> bool:
+    if len(value) < MIN_PASSWORD_LENGTH or _BOOLEAN_VALUE_PATTERN.fullmatch(value):
         return True
     if (
-        _SETTING_SUFFIX.search(name)
-        and (value.isdecimal() or _WORDS.fullmatch(value))
-        and not _USER_AND_PASSWORD.fullmatch(value)
+        _PLAIN_SETTING_SUFFIX_PATTERN.search(name)
+        and (value.isdecimal() or _PLAIN_WORDS_PATTERN.fullmatch(value))
+        and not _USER_AND_PASSWORD_PATTERN.fullmatch(value)
     ):
         return True
     if _is_secret_name(name):
         return False
-    if len(value) < MIN_SECRET_LENGTH or _COMMON_VALUE.fullmatch(value) or _LOWER_CASE_PATH.fullmatch(value):
+    if (
+        len(value) < MIN_SECRET_LENGTH
+        or _COMMON_SETTING_VALUE_PATTERN.fullmatch(value)
+        or _LOWER_CASE_PATH_PATTERN.fullmatch(value)
+    ):
         return True
-    if all(addresses := [_ADDRESS.fullmatch(each) for each in re.split(r", ?(?=[a-z]++://)", value)]):
-        return all(_is_plain_address(each) for each in addresses if each)
-    is_setting = _SETTING_NAME.search(name) or _PATH.match(value)
-    return bool(is_setting and _WORDS.fullmatch(value) and not _USER_AND_PASSWORD.fullmatch(value))
+    if all(addresses := [_URL_WITHOUT_LOGIN_PATTERN.fullmatch(each) for each in re.split(r", ?(?=[a-z]++://)", value)]):
+        return all(_is_non_secret_url(each) for each in addresses if each)
+    is_setting = _PLAIN_SETTING_NAME_PATTERN.search(name) or _FILE_PATH_PATTERN.match(value)
+    return bool(
+        is_setting and _PLAIN_WORDS_PATTERN.fullmatch(value) and not _USER_AND_PASSWORD_PATTERN.fullmatch(value)
+    )
 
 
-def _is_plain_address(address: re.Match[str]) -> bool:
+def _is_non_secret_url(address: re.Match[str]) -> bool:
     # The path of a webhook is its password, also if it is made of words.
-    usual = _USUAL_ROUTE if address["scheme"].startswith(("http", "ws")) else _WORDS
+    usual = _COMMON_URL_PATH_PATTERN if address["scheme"].startswith(("http", "ws")) else _PLAIN_WORDS_PATTERN
     host, path = address["host"], address["path"]
-    return bool((not host or _WORDS.fullmatch(host)) and (not path or usual.fullmatch(path)))
+    return bool((not host or _PLAIN_WORDS_PATTERN.fullmatch(host)) and (not path or usual.fullmatch(path)))
 
 
 def _find_secret_parts(secret: str) -> Iterator[str]:
@@ -148,14 +166,18 @@ def _find_secret_parts(secret: str) -> Iterator[str]:
     yield from (line for line in lines if len(line) >= MIN_SECRET_LENGTH)
     for line in lines:
         yield from _find_passwords(line)
-        yield from _find_named_secrets(line)
-        for found in _ROUTE.finditer(line):
+        yield from _find_values_of_secret_names(line)
+        for found in _HTTP_URL_PATH_PATTERN.finditer(line):
             last = found["path"].rstrip("/").rpartition("/")[2]
-            routes = (found["route"], found["path"], last) if not _USUAL_ROUTE.fullmatch(found["path"]) else ()
+            routes = (
+                (found["route"], found["path"], last) if not _COMMON_URL_PATH_PATTERN.fullmatch(found["path"]) else ()
+            )
             yield from (each for each in routes if len(each) >= 2 * MIN_SECRET_LENGTH)
         # Tokens in a list, a path or a query. A host is no secret, and errors about it must stay readable.
         yield from (
-            piece for piece in _LONG_WORD.findall(_URL.sub(" ", line)) if not _WORDS.fullmatch(piece.strip("-"))
+            piece
+            for piece in _LONG_WORD_PATTERN.findall(_URL_LOGIN_AND_HOST_PATTERN.sub(" ", line))
+            if not _PLAIN_WORDS_PATTERN.fullmatch(piece.strip("-"))
         )
 
 
@@ -163,7 +185,7 @@ def _find_passwords(line: str) -> Iterator[str]:
     """Yield the passwords of `scheme://user:password@host`, `user:password@host` and `user:password`."""
     # A password may contain a comma, and a comma may separate addresses.
     for address in {line, *re.split(r"[,;](?=\w+://)", line)}:
-        for found in _LOGIN.finditer(address):
+        for found in _URL_LOGIN_PATTERN.finditer(address):
             if found["token"] is not None:
                 yield from select_secrets([("user", found["token"])])
                 continue
@@ -171,26 +193,26 @@ def _find_passwords(line: str) -> Iterator[str]:
             yield from select_secrets([("user", found["user"])])
             # A library that finds the end of the host too early takes the password's beginning for a port.
             yield re.split(r"[/?#]", found["password"])[0]
-    if "@" not in line and (pair := _USER_AND_PASSWORD.fullmatch(line)) is not None:
+    if "@" not in line and (pair := _USER_AND_PASSWORD_PATTERN.fullmatch(line)) is not None:
         yield pair["password"]
 
 
-def _find_named_secrets(line: str) -> Iterator[str]:
+def _find_values_of_secret_names(line: str) -> Iterator[str]:
     """Yield the values in a line whose names suggest a secret.
 
     The line may be a URL query, a connection string, command-line options or a header.
     """
     at = 0
-    while (found := _ASSIGNMENT.search(line, at)) is not None:
+    while (found := _ASSIGNMENT_PATTERN.search(line, at)) is not None:
         at = found.end()
-        if _is_secret_name(found["name"]) and (written := _VALUE.match(line, at)) is not None:
+        if _is_secret_name(found["name"]) and (written := _ASSIGNED_VALUE_PATTERN.match(line, at)) is not None:
             at, value = written.end(), written[written.lastindex or 0]
             yield from (value, value.partition(",")[0], value.replace("}}", "}"))
     for setting in line.split(";") if ";" in line else ():
         name, _, value = setting.partition("=")
         if _is_secret_name(name):
             yield value.strip()
-    for found in _OPTION.finditer(line):
+    for found in _OPTION_WITH_VALUE_PATTERN.finditer(line):
         if found["name"] == "Basic":
             yield found["value"]
             with suppress(ValueError):
@@ -207,5 +229,5 @@ def _find_secrets_in_json(secret: str) -> frozenset[str]:
             json.loads(secret, object_pairs_hook=fields.extend)
     texts = [(name, value) for name, value in fields if isinstance(value, str)]
     return select_secrets(
-        (name, value) for name, value in texts if _is_secret_name(name) or not _WORDS.fullmatch(value)
+        (name, value) for name, value in texts if _is_secret_name(name) or not _PLAIN_WORDS_PATTERN.fullmatch(value)
     )

@@ -8,7 +8,7 @@ The root replaces an outdated child. A child that only one of two specifications
 from __future__ import annotations
 
 from quaestor_actors.core.etcd.agent import find_managed_etcd
-from quaestor_actors.core.etcd.space import derive_space_rules
+from quaestor_actors.core.etcd.space import derive_quota_settings
 from quaestor_actors.core.location import ClientTls, Location, Registration
 from quaestor_actors.core.spec import ClusterSpec
 
@@ -54,7 +54,7 @@ def is_registry_outdated(before: ClusterSpec, after: ClusterSpec) -> bool:
     return bool(after.stores) and (
         before.static_agents != after.static_agents
         or collect_registry_tls(before) != collect_registry_tls(after)
-        or derive_space_rules(before) != derive_space_rules(after)
+        or derive_quota_settings(before) != derive_quota_settings(after)
     )
 
 

@@ -24,7 +24,7 @@ from typing import assert_never
 from quaestor_actors.core.restart import Backoff, Intensity, RestartType
 from quaestor_actors.core.states import ActorState
 from quaestor_actors.core.tree import hang_detection
-from quaestor_actors.core.tree.hang_detection import MissedDeadline, ProcessActivity
+from quaestor_actors.core.tree.hang_detection import OverdueActorObservations, ProcessActivity
 
 READY_DEADLINE_S = 10.0
 """The seconds in which a new actor must report `Ready`.
@@ -32,7 +32,7 @@ READY_DEADLINE_S = 10.0
 If it has not, and hangs, it is killed and replaced.
 """
 
-START_SLOT_S = 5.0
+START_SLOT_TIMEOUT_S = 5.0
 """The seconds after which a starting actor that has not answered stops delaying the start of others."""
 
 EXIT_DEADLINE_S = 1.0
@@ -41,13 +41,13 @@ EXIT_DEADLINE_S = 1.0
 PING_INTERVAL_S = 5.0
 """The seconds between two pings of an actor on which others depend."""
 
-ANSWER_DEADLINE_S = 5.0
+PING_ANSWER_DEADLINE_S = 5.0
 """The seconds in which an actor must answer a ping.
 
 If it has not, and hangs, it is killed and replaced.
 """
 
-MOVED_REASON = "moved to another process"
+ACTOR_MOVED_REASON = "moved to another process"
 
 CARRIER_ENDED_REASON = "the process that carried it ended; restarted"
 """The reason shown for an actor that was restarted only because the process that hosted it has ended."""
@@ -95,7 +95,7 @@ class ChildSpec:
 
     Without a rule, each restart counts in the supervisor's intensity.
     """
-    carrier: str = ""
+    carrier_name: str = ""
     """The name of the actor in whose process this actor runs, or empty if it has a process of its own."""
     needs_pings: bool = False
     """Whether the supervisor pings the actor regularly, because nothing else would show that it hangs."""
@@ -110,7 +110,7 @@ class ChildActor:
     creation_reason: str = ""
     """The reason why the actor is to be created, set only while the actor waits for its turn to start."""
     incarnation: int = 0
-    carrier: str = ""
+    carrier_name: str = ""
     """The name of the actor in whose process the current incarnation runs.
 
     After a change of the specification, the next incarnation may run elsewhere.
@@ -119,13 +119,13 @@ class ChildActor:
     since: float = 0.0
     created_at: float | None = None
     """The time at which the actor was created, or None once it has sent its first answer."""
-    missed_deadline: MissedDeadline | None = None
+    missed_deadline: OverdueActorObservations | None = None
     """The observations of the actor's process since it missed its deadline, which tell whether it hangs."""
     reason: str = "not started yet"
     deadline: float | None = None
     consecutive_failures: int = 0
     """The number of times that the actor has ended in a row, without running stably in between."""
-    unconfirmed_stops: int = 0
+    unconfirmed_stop_count: int = 0
     """The number of incarnations that were asked to stop and have not reported Stopped."""
     is_removed: bool = False
     """Whether the actor is no longer configured, and so is not restarted after its end."""
@@ -135,7 +135,7 @@ class ChildActor:
     """Whether the actor has reported by itself that its work is done, and is about to exit."""
     restart_times: tuple[float, ...] = ()
     """The times of the actor's recent restarts, if it has an intensity of its own."""
-    owes_answer: bool = False
+    has_unanswered_ping: bool = False
     """Whether the actor was pinged and has not answered yet."""
     pinged_at: float = 0.0
     answered_at: float = 0.0
@@ -144,7 +144,7 @@ class ChildActor:
     """Whether the actor has missed a deadline, and was killed."""
 
     @property
-    def has_lost_process(self) -> bool:
+    def was_ended_by_carrier_exit(self) -> bool:
         """Whether the actor's restart, done or pending, is only due to the end of the process that hosted it."""
         return CARRIER_ENDED_REASON in {self.reason, self.creation_reason}
 
@@ -156,7 +156,7 @@ class SupervisorState:
     children: Mapping[str, ChildActor]
     intensity: Intensity = field(default_factory=lambda: Intensity(limit=10, period_s=10.0))
     backoff: Backoff = field(default_factory=lambda: Backoff(initial_s=0.2, cap_s=5.0))
-    start_slots: int = 8
+    max_concurrent_starts: int = 8
     """The maximum number of actor processes that may be starting at once.
 
     The next process is created when one of their actors has answered.
@@ -235,7 +235,7 @@ class StopChildren:
     """
 
     force: bool = False
-    actors_with_leftovers: frozenset[str] = frozenset()
+    actors_with_orphans: frozenset[str] = frozenset()
     """The actors whose earlier incarnations, under a previous supervisor, may have left orphan processes.
 
     They stop these processes, and are created for it if necessary.
@@ -336,7 +336,7 @@ class AbandonChild:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class GiveUp:
+class GiveUpSupervision:
     """End the supervisor, because it cannot keep its actors running.
 
     Its own supervisor or the launcher decides what follows.
@@ -350,7 +350,7 @@ class ReportAllStopped:
     """Report that every actor has stopped."""
 
 
-Effect = CreateChild | StopChild | PingChild | KillChild | AbandonChild | GiveUp | ReportAllStopped
+Effect = CreateChild | StopChild | PingChild | KillChild | AbandonChild | GiveUpSupervision | ReportAllStopped
 SupervisorStep = tuple[SupervisorState, tuple[Effect, ...]]
 
 
@@ -414,9 +414,11 @@ def _handle_event(state: SupervisorState, event: Event, now: float) -> Superviso
 def compute_next_deadline(state: SupervisorState) -> float | None:
     """Return the time at which `ActorDeadlinePassed` is due, or None if no actor has a deadline."""
     times = [child.deadline for child in state.children.values() if child.deadline is not None]
-    if any(not child.spec.carrier for child in _list_awaiting_creation(state)):
-        # A slot is free as soon as fewer than `start_slots` actors are starting, so the newest of them count.
-        times += sorted(_list_start_slot_expiries(state), reverse=True)[state.start_slots - 1 : state.start_slots]
+    if any(not child.spec.carrier_name for child in _list_children_awaiting_creation(state)):
+        # A slot is free as soon as fewer than `max_concurrent_starts` actors are starting, so the newest of them count.
+        times += sorted(_list_start_slot_expiries(state), reverse=True)[
+            state.max_concurrent_starts - 1 : state.max_concurrent_starts
+        ]
     return min(times, default=None)
 
 
@@ -426,16 +428,16 @@ def list_overdue_children(state: SupervisorState, now: float) -> list[str]:
     They will be killed, or abandoned, unless their processes are working.
     """
     late = (child for child in state.children.values() if _is_overdue(child, now))
-    return [child.spec.name for child in late if _may_be_slow(child) or child.is_killed]
+    return [child.spec.name for child in late if _can_get_deadline_extension(child) or child.is_killed]
 
 
-def _may_be_slow(child: ChildActor) -> bool:
+def _can_get_deadline_extension(child: ChildActor) -> bool:
     """Return whether an actor's deadline is extended as long as its process is working.
 
     That does not apply to an actor that is to end anyway.
     """
     is_starting = child.state is ActorState.STARTING and not child.is_being_replaced and not child.has_finished
-    return is_starting or child.owes_answer or child.state is ActorState.STOPPING
+    return is_starting or child.has_unanswered_ping or child.state is ActorState.STOPPING
 
 
 def _is_overdue(child: ChildActor, now: float) -> bool:
@@ -451,12 +453,14 @@ def _with_children(state: SupervisorState, *changed: ChildActor) -> SupervisorSt
 def _list_start_slot_expiries(state: SupervisorState) -> list[float]:
     """Return the time until which each starting actor counts against the limit of concurrent starts."""
     live_children = (
-        child for child in state.children.values() if child.state not in STATES_WITHOUT_PROCESS and not child.carrier
+        child
+        for child in state.children.values()
+        if child.state not in STATES_WITHOUT_PROCESS and not child.carrier_name
     )
-    return [child.created_at + START_SLOT_S for child in live_children if child.created_at is not None]
+    return [child.created_at + START_SLOT_TIMEOUT_S for child in live_children if child.created_at is not None]
 
 
-def _list_awaiting_creation(state: SupervisorState) -> list[ChildActor]:
+def _list_children_awaiting_creation(state: SupervisorState) -> list[ChildActor]:
     """Return the actors that wait for their creation.
 
     While the supervisor stops, these are only the actors of the rank that stops now, and the carriers that they need.
@@ -468,24 +472,24 @@ def _list_awaiting_creation(state: SupervisorState) -> list[ChildActor]:
         return waiting
     rank = min(child.spec.stop_rank for child in state.children.values() if child.state not in FINAL_ACTOR_STATES)
     due = [child for child in waiting if child.spec.stop_rank == rank]
-    carriers = {child.spec.carrier for child in due}
+    carriers = {child.spec.carrier_name for child in due}
     return [child for child in waiting if child.spec.stop_rank == rank or child.spec.name in carriers]
 
 
 def _create_waiting_children(state: SupervisorState, now: float) -> SupervisorStep:
     """Create as many waiting actors as the limit of concurrent starts and their carriers allow."""
-    waiting = _list_awaiting_creation(state)
+    waiting = _list_children_awaiting_creation(state)
     if not waiting:
         return state, ()
     taken = sum(end > now for end in _list_start_slot_expiries(state))
     effects: list[Effect] = []
-    alone = [child for child in waiting if not child.spec.carrier]
-    carried = [child for child in waiting if child.spec.carrier]
-    for child in (*alone[: max(0, state.start_slots - taken)], *carried):
+    alone = [child for child in waiting if not child.spec.carrier_name]
+    carried = [child for child in waiting if child.spec.carrier_name]
+    for child in (*alone[: max(0, state.max_concurrent_starts - taken)], *carried):
         if not _can_be_created(state, child):
             continue
-        if (state.is_stopping or child.is_removed) and not _carries_live_actors(state, child.spec.name):
-            state, following = _stop_leftovers(state, child, now)
+        if (state.is_stopping or child.is_removed) and not _is_hosting_live_actors(state, child.spec.name):
+            state, following = _restart_to_stop_orphans(state, child, now)
         else:
             state, following = _create_children(state, [child], child.creation_reason, now)
         effects.extend(following)
@@ -494,21 +498,21 @@ def _create_waiting_children(state: SupervisorState, now: float) -> SupervisorSt
 
 def _can_be_created(state: SupervisorState, child: ChildActor) -> bool:
     """Return whether an actor can be created now, because it needs no carrier or its carrier is running."""
-    if not child.spec.carrier:
+    if not child.spec.carrier_name:
         return True
-    carrier = state.children.get(child.spec.carrier)
+    carrier = state.children.get(child.spec.carrier_name)
     return carrier is not None and carrier.state in {ActorState.STARTING, ActorState.RUNNING}
 
 
 def _is_carrier_answer_pending(state: SupervisorState, child: ChildActor) -> bool:
     """Return whether the actor that hosts this one is still starting, or has an unanswered ping."""
-    carrier = state.children.get(child.spec.carrier)
-    return carrier is not None and (carrier.owes_answer or carrier.state is ActorState.STARTING)
+    carrier = state.children.get(child.spec.carrier_name)
+    return carrier is not None and (carrier.has_unanswered_ping or carrier.state is ActorState.STARTING)
 
 
-def _carries_live_actors(state: SupervisorState, name: str) -> bool:
+def _is_hosting_live_actors(state: SupervisorState, name: str) -> bool:
     """Return whether other actors still need the process of the named actor."""
-    carried = (child for child in state.children.values() if name in {child.carrier, child.spec.carrier})
+    carried = (child for child in state.children.values() if name in {child.carrier_name, child.spec.carrier_name})
     return any(child.state not in FINAL_ACTOR_STATES for child in carried)
 
 
@@ -527,7 +531,7 @@ def _create_children(state: SupervisorState, children: Iterable[ChildActor], rea
             state=ActorState.STARTING,
             creation_reason="",
             incarnation=incarnation,
-            carrier=child.spec.carrier,
+            carrier_name=child.spec.carrier_name,
             pid=None,
             since=now,
             created_at=now,
@@ -536,7 +540,7 @@ def _create_children(state: SupervisorState, children: Iterable[ChildActor], rea
             deadline=now + READY_DEADLINE_S,
             is_being_replaced=False,
             has_finished=False,
-            owes_answer=False,
+            has_unanswered_ping=False,
             is_killed=False,
         )
         state = _with_children(state, started)
@@ -564,10 +568,13 @@ def _on_child_ready(state: SupervisorState, event: ChildReady, now: float) -> Su
 
 def _on_child_answered(state: SupervisorState, event: ChildAnswered, now: float) -> SupervisorState:
     child = _find_child(state, event.name, event.incarnation)
-    if child is None or child.state is not ActorState.RUNNING or not child.owes_answer:
+    if child is None or child.state is not ActorState.RUNNING or not child.has_unanswered_ping:
         return state
     return _with_children(
-        state, replace(child, owes_answer=False, missed_deadline=None, answered_at=now, deadline=now + PING_INTERVAL_S)
+        state,
+        replace(
+            child, has_unanswered_ping=False, missed_deadline=None, answered_at=now, deadline=now + PING_INTERVAL_S
+        ),
     )
 
 
@@ -576,12 +583,12 @@ def _may_be_pinged(child: ChildActor) -> bool:
         child.spec.needs_pings
         and child.state is ActorState.RUNNING
         and not child.has_finished
-        and not child.owes_answer
+        and not child.has_unanswered_ping
     )
 
 
 def _record_ping(child: ChildActor, now: float) -> ChildActor:
-    return replace(child, owes_answer=True, pinged_at=now, deadline=now + ANSWER_DEADLINE_S)
+    return replace(child, has_unanswered_ping=True, pinged_at=now, deadline=now + PING_ANSWER_DEADLINE_S)
 
 
 def _ping_child(state: SupervisorState, child: ChildActor, now: float) -> SupervisorStep:
@@ -596,15 +603,15 @@ def _on_child_crashed(state: SupervisorState, event: ChildCrashed, now: float) -
         return state
     was_asked = state.is_stopping and child.state is ActorState.STOPPING
     new_state = ActorState.STOPPING if was_asked else ActorState.CRASHED
-    failures = 0 if _is_stable(state, child, now) else child.consecutive_failures
+    failures = 0 if _has_run_stably(state, child, now) else child.consecutive_failures
     deadline = now + EXIT_DEADLINE_S
     crashed = replace(
         child, state=new_state, reason=event.reason, since=now, deadline=deadline, consecutive_failures=failures
     )
-    return _with_children(state, replace(crashed, owes_answer=False))
+    return _with_children(state, replace(crashed, has_unanswered_ping=False))
 
 
-def _is_stable(state: SupervisorState, child: ChildActor, now: float) -> bool:
+def _has_run_stably(state: SupervisorState, child: ChildActor, now: float) -> bool:
     return child.state is ActorState.RUNNING and now - child.since >= state.backoff.stable_s
 
 
@@ -621,7 +628,9 @@ def _on_child_stopped(state: SupervisorState, event: ChildStopped, now: float) -
     if child is None or child.state is not ActorState.STOPPING:
         return state
     reason = child.reason if child.is_being_replaced else "stopped in order"
-    return _with_children(state, replace(child, reason=reason, unconfirmed_stops=0, deadline=now + EXIT_DEADLINE_S))
+    return _with_children(
+        state, replace(child, reason=reason, unconfirmed_stop_count=0, deadline=now + EXIT_DEADLINE_S)
+    )
 
 
 def _on_child_ended(state: SupervisorState, event: ChildEnded, now: float) -> SupervisorStep:
@@ -631,7 +640,7 @@ def _on_child_ended(state: SupervisorState, event: ChildEnded, now: float) -> Su
     carried = [
         c.spec.name
         for c in state.children.values()
-        if c.carrier == event.name and c.state not in STATES_WITHOUT_PROCESS
+        if c.carrier_name == event.name and c.state not in STATES_WITHOUT_PROCESS
     ]
     state, effects = _decide_after_child_end(state, child, now)
     # Only now: the next carrier may exist already, and takes the carried actors at once.
@@ -650,29 +659,32 @@ def _decide_after_child_end(
 
     If only its carrier's process has ended, that is no failure of its own.
     """
-    child = replace(child, owes_answer=False)
+    child = replace(child, has_unanswered_ping=False)
     is_stopping = child.state is ActorState.STOPPING
     was_asked = child.is_removed or (state.is_stopping and is_stopping and not child.is_being_replaced)
-    if was_asked and 0 < child.unconfirmed_stops < child.spec.max_stop_attempts:
-        return _stop_leftovers(state, child, now)
-    has_reported = is_stopping and child.unconfirmed_stops == 0
-    may_try_again = child.unconfirmed_stops + 1 < child.spec.max_stop_attempts or _carries_live_actors(
+    if was_asked and 0 < child.unconfirmed_stop_count < child.spec.max_stop_attempts:
+        return _restart_to_stop_orphans(state, child, now)
+    has_reported = is_stopping and child.unconfirmed_stop_count == 0
+    may_try_again = child.unconfirmed_stop_count + 1 < child.spec.max_stop_attempts or _is_hosting_live_actors(
         state, child.spec.name
     )
     if state.is_stopping and not was_asked and not has_reported and may_try_again:
         # It ended before its rank was due to stop. A new incarnation must stop its processes.
         state, created = _create_children(
-            state, [replace(child, unconfirmed_stops=child.unconfirmed_stops + 1)], _format_cleanup_reason(child), now
+            state,
+            [replace(child, unconfirmed_stop_count=child.unconfirmed_stop_count + 1)],
+            _format_orphan_cleanup_reason(child),
+            now,
         )
-        state, asked = _stop_next_rank(state, now)
+        state, asked = _stop_next_rank_of_children(state, now)
         return state, (*created, *asked)
     if state.is_stopping:
         ended = replace(child, state=ActorState.STOPPED, pid=None, since=now, deadline=None)
-        return _stop_next_rank(_with_children(state, ended), now)
+        return _stop_next_rank_of_children(_with_children(state, ended), now)
     if child.is_removed:
         return _remove_child(state, child), ()
     if child.is_being_replaced:
-        return _create_children(state, [replace(child, unconfirmed_stops=0)], child.reason, now)
+        return _create_children(state, [replace(child, unconfirmed_stop_count=0)], child.reason, now)
     if has_lost_process and child.state is not ActorState.CRASHED:
         return _create_children(state, [child], CARRIER_ENDED_REASON, now)
     has_given_reason = child.has_finished or child.state is ActorState.CRASHED
@@ -693,7 +705,7 @@ def _apply_restart_rule(state: SupervisorState, child: ChildActor, reason: str, 
         why = reason if child.has_finished else f"{reason}; not started again, as it is temporary"
         return _with_children(state, replace(ended, reason=why)), ()
     if rule.intensity is not None:
-        recent = (*rule.intensity.filter_recent(child.restart_times, now), now)
+        recent = (*rule.intensity.filter_recent_restarts(child.restart_times, now), now)
         if len(recent) > rule.intensity.limit:
             limit, period_s = rule.intensity.limit, rule.intensity.period_s
             why = f"{reason}; {len(recent)} restarts within {period_s:g} s (limit {limit})"
@@ -710,12 +722,12 @@ def _restart_or_give_up(state: SupervisorState, child: ChildActor, reason: str, 
             f"{child.spec.name}: {reason}; {len(recent)} restarts of actors within {state.intensity.period_s:g} s "
             f"(limit {state.intensity.limit})"
         )
-        return replace(state, has_given_up=True), (GiveUp(reason=why),)
+        return replace(state, has_given_up=True), (GiveUpSupervision(reason=why),)
     return _restart_or_back_off(state, child, reason, now)
 
 
 def _restart_or_back_off(state: SupervisorState, child: ChildActor, reason: str, now: float) -> SupervisorStep:
-    failures = 1 if _is_stable(state, child, now) else child.consecutive_failures + 1
+    failures = 1 if _has_run_stably(state, child, now) else child.consecutive_failures + 1
     child = replace(child, consecutive_failures=failures)
     delay_s = state.backoff.compute_delay_s(failures)
     if delay_s == 0.0:
@@ -735,19 +747,19 @@ def _stop_children(state: SupervisorState, event: StopChildren, now: float) -> S
         needed = {
             c.spec.name
             for c in waiting
-            if c.creation_reason and (c.spec.name in event.actors_with_leftovers or c.is_removed)
+            if c.creation_reason and (c.spec.name in event.actors_with_orphans or c.is_removed)
         }
         needed |= {c.spec.name for c in pausing if _may_have_left_processes(c)}
-        needed |= {c.spec.carrier for c in (*waiting, *pausing) if c.spec.name in needed}
+        needed |= {c.spec.carrier_name for c in (*waiting, *pausing) if c.spec.name in needed}
         unneeded = [c for c in (*waiting, *pausing) if c.spec.name not in needed]
         ended = [replace(c, state=ActorState.STOPPED, creation_reason="", deadline=None) for c in unneeded]
         state = replace(_with_children(state, *ended), is_stopping=True, is_stop_forced=force)
         effects: list[Effect] = []
         for child in pausing:
             if child.spec.name in needed:
-                state, created = _create_children(state, [child], _format_cleanup_reason(child), now)
+                state, created = _create_children(state, [child], _format_orphan_cleanup_reason(child), now)
                 effects.extend(created)
-        state, following = _stop_next_rank(state, now)
+        state, following = _stop_next_rank_of_children(state, now)
         return state, (*effects, *following)
     if not force or state.is_stop_forced:
         return state, ()
@@ -755,7 +767,7 @@ def _stop_children(state: SupervisorState, event: StopChildren, now: float) -> S
     return replace(state, is_stop_forced=True), tuple(StopChild(name=name, force=True) for name in asked)
 
 
-def _stop_next_rank(state: SupervisorState, now: float) -> SupervisorStep:
+def _stop_next_rank_of_children(state: SupervisorState, now: float) -> SupervisorStep:
     left = [c for c in state.children.values() if c.state not in FINAL_ACTOR_STATES]
     if not left:
         return state, (ReportAllStopped(),)
@@ -769,19 +781,21 @@ def _stop_next_rank(state: SupervisorState, now: float) -> SupervisorStep:
 def _mark_stopping(child: ChildActor, reason: str, now: float) -> ChildActor:
     deadline = now + child.spec.stop_deadline_s
     # An actor that was removed, configured again and removed again counts only once.
-    stops = max(child.unconfirmed_stops, 1) if child.state is ActorState.STOPPING else child.unconfirmed_stops + 1
-    stopping = replace(
-        child, state=ActorState.STOPPING, since=now, reason=reason, deadline=deadline, unconfirmed_stops=stops
+    stops = (
+        max(child.unconfirmed_stop_count, 1) if child.state is ActorState.STOPPING else child.unconfirmed_stop_count + 1
     )
-    return replace(stopping, missed_deadline=None, owes_answer=False)
+    stopping = replace(
+        child, state=ActorState.STOPPING, since=now, reason=reason, deadline=deadline, unconfirmed_stop_count=stops
+    )
+    return replace(stopping, missed_deadline=None, has_unanswered_ping=False)
 
 
-def _stop_leftovers(state: SupervisorState, child: ChildActor, now: float) -> SupervisorStep:
+def _restart_to_stop_orphans(state: SupervisorState, child: ChildActor, now: float) -> SupervisorStep:
     """Start a new incarnation of an actor only to stop the processes that the previous one left.
 
     Otherwise they would outlive the cluster by accident.
     """
-    state, created = _create_children(state, [child], _format_cleanup_reason(child), now)
+    state, created = _create_children(state, [child], _format_orphan_cleanup_reason(child), now)
     if not created:
         # It waits for its carrier, and is then asked at once.
         return state, ()
@@ -793,7 +807,7 @@ def _may_have_left_processes(child: ChildActor) -> bool:
     return child.state is ActorState.BACKING_OFF and child.spec.max_stop_attempts > 1
 
 
-def _format_cleanup_reason(child: ChildActor) -> str:
+def _format_orphan_cleanup_reason(child: ChildActor) -> str:
     return f"created to stop what is left: {child.reason}"
 
 
@@ -808,17 +822,17 @@ def _on_children_reconfigured(state: SupervisorState, event: ChildrenReconfigure
     effects: list[Effect] = []
     for name, child in state.children.items():
         if name in specs:
-            moves = child.spec.carrier != specs[name].carrier and child.state not in STATES_WITHOUT_PROCESS
+            moves = child.spec.carrier_name != specs[name].carrier_name and child.state not in STATES_WITHOUT_PROCESS
             replacing = child.is_being_replaced or child.is_removed or moves
             state = _with_children(
                 state, replace(child, spec=specs[name], is_removed=False, is_being_replaced=replacing)
             )
             if moves:
                 # Its successor in the other process continues with the state that it saved.
-                state = _with_children(state, replace(state.children[name], reason=MOVED_REASON))
+                state = _with_children(state, replace(state.children[name], reason=ACTOR_MOVED_REASON))
                 effects.append(KillChild(name=name, incarnation=child.incarnation))
         elif _may_have_left_processes(child):
-            state, following = _stop_leftovers(state, replace(child, is_removed=True), now)
+            state, following = _restart_to_stop_orphans(state, replace(child, is_removed=True), now)
             effects.extend(following)
         elif child.creation_reason and child.spec.max_stop_attempts > 1:
             # Its predecessor, under an earlier supervisor, may have left processes.
@@ -853,9 +867,9 @@ def _replace_child(state: SupervisorState, event: ReplaceChild, now: float) -> S
 
 def _is_stuck_after_kill(child: ChildActor, activity: ProcessActivity | None) -> bool:
     """Return whether a killed actor's process still exists, and is not merely waiting for a CPU."""
-    if not child.is_killed or child.carrier or child.state in STATES_WITHOUT_PROCESS or activity is None:
+    if not child.is_killed or child.carrier_name or child.state in STATES_WITHOUT_PROCESS or activity is None:
         return False
-    return activity.is_blocked or not activity.is_waiting_for_cpu_or_disk
+    return activity.is_waiting_for_disk or not activity.is_waiting_for_cpu_or_disk
 
 
 def _check_deadlines(state: SupervisorState, event: ActorDeadlinePassed, now: float) -> SupervisorStep:
@@ -866,7 +880,7 @@ def _check_deadlines(state: SupervisorState, event: ActorDeadlinePassed, now: fl
     for child in state.children.values():
         if not _is_overdue(child, now):
             continue
-        activity = event.activities.get(child.spec.name) if _may_be_slow(child) else None
+        activity = event.activities.get(child.spec.name) if _can_get_deadline_extension(child) else None
         if _is_stuck_after_kill(child, event.activities.get(child.spec.name)):
             changed.append(replace(child, deadline=now + EXIT_DEADLINE_S))
             effects.append(AbandonChild(name=child.spec.name, incarnation=child.incarnation))
@@ -876,7 +890,7 @@ def _check_deadlines(state: SupervisorState, event: ActorDeadlinePassed, now: fl
         elif child.state is ActorState.BACKING_OFF:
             state, created = _create_children(state, [child], f"{child.reason}; restarted", now)
             effects.extend(created)
-        elif _may_be_slow(child) and _is_carrier_answer_pending(state, child):
+        elif _can_get_deadline_extension(child) and _is_carrier_answer_pending(state, child):
             # It cannot act before its carrier does. If the carrier hangs, both get another process.
             changed.append(replace(child, missed_deadline=None, deadline=now + EXIT_DEADLINE_S))
         elif activity and (

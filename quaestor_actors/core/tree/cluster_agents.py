@@ -32,9 +32,9 @@ class AgentReport:
     """The dependency conditions, such as `serving`, that all members of the agent meet."""
     to_replace: tuple[str, ...] = ()
     """Members that a rolling restart or a changed configuration has still to replace."""
-    aborted: str = ""
+    rollout_abort_reason: str = ""
     """The reason why the last rolling restart was aborted."""
-    rolling_restarts: int = 0
+    rolling_restart_count: int = 0
     """The number of rolling restarts so far."""
     change: int = 0
     """The number of the last change of the specification, or 0 if there was none with a trial."""
@@ -42,16 +42,16 @@ class AgentReport:
     """The reason why the last configuration change was stopped, or empty if it was not."""
     finished: TrialStage = TrialStage.WAIT
     """The latest trial stage that the agent has finished for the last configuration change."""
-    most: int | None = None
+    canary_count: int | None = None
     """The number of canary members with which the agent finished its trial stage, or None for all members."""
     is_one_off: bool = False
     has_processes: bool | None = None
     """Whether any member has a process or will get one automatically, or None if that is not known yet."""
-    halted_member: str = ""
+    halted_member_description: str = ""
     """The name and reason of a member that needs an operator to run again, or empty if there is none."""
     missing_prerequisite: str = ""
     """The prerequisite that is missing on the machine, so that members cannot start."""
-    affected: int = 0
+    affected_member_count: int = 0
     """The number of members that the configuration change on trial affects."""
     changed: int = 0
     """The number of affected members that already run with the changed configuration."""
@@ -72,7 +72,7 @@ class TrackedAgent:
     report: AgentReport = field(default_factory=AgentReport)
     may_start: bool = False
     """Whether the agent's members may start, because all its dependencies have been met once."""
-    noun: str = "agent"
+    kind_label: str = "agent"
     """The word that messages use for this entry: `agent` or `actor`."""
 
 
@@ -163,7 +163,7 @@ def _configure_agent(spec: AgentSpec, known: TrackedAgent | None) -> TrackedAgen
 
 
 def _configure_user_actor(spec: ActorSpec, known: TrackedAgent | None) -> TrackedAgent:
-    return replace(known or TrackedAgent(), may_start=True, noun="actor", is_essential=spec.essential)
+    return replace(known or TrackedAgent(), may_start=True, kind_label="actor", is_essential=spec.essential)
 
 
 def build_agent_report(group: AgentState, *, is_one_off: bool = False) -> AgentReport:
@@ -174,27 +174,32 @@ def build_agent_report(group: AgentState, *, is_one_off: bool = False) -> AgentR
         return report
     configured = [member for name, member in group.members.items() if name in group.configured_fingerprints]
     reached = {
-        Condition.STARTED: all(m.process is not None or m.foreign or m.completed for m in configured),
+        Condition.STARTED: all(m.process is not None or m.has_foreign_process or m.completed for m in configured),
         Condition.SERVING: all(m.state is MemberState.SERVING for m in configured),
         # While it runs for a change, old members keep depending on its last run.
-        Condition.COMPLETED: all(m.completed for m in configured) or (group.has_completed and group.trial.is_open),
+        Condition.COMPLETED: all(m.completed for m in configured)
+        or (group.has_completed and group.trial.is_in_progress),
     }
     met = frozenset(condition for condition, is_met in reached.items() if is_met)
     halted_member = next(
         (f"{m.member_id}: {m.reason}" for m in configured if m.state in TERMINAL_STATES and not m.completed), ""
     )
-    return replace(report, met_conditions=met, halted_member=halted_member)
+    return replace(report, met_conditions=met, halted_member_description=halted_member)
 
 
 def _build_report_without_conditions(group: AgentState, *, is_one_off: bool) -> AgentReport:
     change = group.trial
-    left = change.list_pending_members() if change.max_members is None and (change.is_open or not is_one_off) else []
+    left = (
+        change.list_pending_members()
+        if change.max_members is None and (change.is_in_progress or not is_one_off)
+        else []
+    )
     coming = (name for name in left if name in group.members and not group.members[name].is_stopped_by_operator)
     old = [] if is_one_off else list_outdated_members(group.members, group.configured_fingerprints)
     to_replace = {*group.rollout.remaining_members, *group.rollout.restarting_members, *old, *coming}
     if is_one_off:
-        finished = one_off.find_finished_stage(change)
-    elif change.is_open and any(map(change.changes_member, group.offers.unconfirmed_members)):
+        finished = one_off.find_finished_trial_stage(change)
+    elif change.is_in_progress and any(map(change.changes_member, group.pending_offers.unconfirmed_members)):
         finished = TrialStage.WAIT
     else:
         finished = change.stage if group.phase is AgentPhase.DONE else trial.find_finished_stage(change, group.members)
@@ -202,16 +207,16 @@ def _build_report_without_conditions(group: AgentState, *, is_one_off: bool) -> 
         phase=group.phase,
         reason=group.reason,
         to_replace=tuple(name for name in group.members if name in to_replace),
-        aborted=group.rollout.abort_reason,
-        rolling_restarts=group.rollout.number,
+        rollout_abort_reason=group.rollout.abort_reason,
+        rolling_restart_count=group.rollout.number,
         change=change.change_number,
         change_stopped=change.stop_reason,
         finished=finished,
-        most=change.max_members,
+        canary_count=change.max_members,
         has_processes=any(
             each.state in LIVE_STATES or each.state is MemberState.BACKING_OFF for each in group.all_processes
         ),
-        affected=change.affected_member_count,
+        affected_member_count=change.affected_member_count,
         changed=sum(map(change.is_applied_to_member, group.members.values())),
         settles_at=None if is_one_off else group.settles_at,
         is_one_off=is_one_off,
@@ -254,19 +259,19 @@ def _on_phase_changed(cluster: ClusterAgents, name: str, before: AgentPhase, now
 
 def _on_agent_gave_up(cluster: ClusterAgents, name: str, agent: TrackedAgent, now: float) -> ClusterAgentsStep:
     if agent.is_essential:
-        why = f"the essential {agent.noun} {name} {_describe_giving_up(agent)}: {agent.report.reason}"
+        why = f"the essential {agent.kind_label} {name} {_describe_giving_up(agent)}: {agent.report.reason}"
         return replace(cluster, is_stopping=True), (StopWholeCluster(reason=why, is_failure=True),)
-    recent = (*cluster.intensity.filter_recent(cluster.restart_times, now), now)
+    recent = (*cluster.intensity.filter_recent_restarts(cluster.restart_times, now), now)
     cluster = replace(cluster, restart_times=recent)
     if len(recent) > cluster.intensity.limit:
         return cluster, ()
-    reason = f"{agent.noun} {name} {_describe_giving_up(agent)} and is started afresh: {agent.report.reason}"
+    reason = f"{agent.kind_label} {name} {_describe_giving_up(agent)} and is started afresh: {agent.report.reason}"
     companions = _list_agents_to_restart_along(cluster, name)
     return cluster, tuple(RestartAgent(agent=other, reason=reason) for other in (name, *companions))
 
 
 def _describe_giving_up(agent: TrackedAgent) -> str:
-    return "gave up" if agent.noun == "agent" else "was given up"
+    return "gave up" if agent.kind_label == "agent" else "was given up"
 
 
 def _list_agents_to_restart_along(cluster: ClusterAgents, name: str) -> list[str]:

@@ -10,26 +10,26 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-CHECK_INTERVAL_S = 1.0
+HANG_CHECK_INTERVAL_S = 1.0
 """The seconds between two checks of an actor that has missed its deadline."""
-MAX_SLEEP_S = 3.0
+MAX_OVERDUE_SLEEP_S = 3.0
 """The seconds that an overdue actor's process may sleep before the actor counts as hung."""
 MAX_DISK_WAIT_S = 10.0
 """The seconds that an overdue actor may wait for a disk without a break before it counts as hung."""
-MAX_CHECK_DELAY_S = 0.5
+MAX_HANG_CHECK_LATENESS_S = 0.5
 """The seconds by which a hang check may be late before the supervisor itself counts as overloaded.
 
 An overloaded supervisor has not read its actors' messages.
 """
-BUSY_SUPERVISOR_SHARE = 0.8
+SUPERVISOR_OVERLOAD_CPU_FRACTION = 0.8
 """The fraction of time spent running or waiting for a CPU at which a supervisor counts as overloaded."""
-HELD_UP_SHARE = 0.1
+OVERLOAD_SLEEP_DISCOUNT_FACTOR = 0.1
 """The fraction of an actor's sleep that counts towards a hang while the supervisor is overloaded."""
-MIN_AWAKE_SHARE = 0.05
+MIN_RUNNABLE_TIME_FRACTION = 0.05
 """The minimum fraction of time that a process must run or wait for a CPU to count as working."""
-CPU_ALLOWANCE_S = 30.0
+MAX_OVERDUE_CPU_S = 30.0
 """The CPU seconds that an actor may use after its deadline before it counts as hung."""
-CPU_ALLOWANCE_PER_MEMBER_S = 0.1
+MAX_OVERDUE_CPU_PER_MEMBER_S = 0.1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,41 +40,41 @@ class ProcessActivity:
     """The CPU time that the process has used since its start."""
     is_waiting_for_cpu_or_disk: bool
     """Whether the process could continue, but waits for a CPU or for a disk."""
-    is_blocked: bool = False
+    is_waiting_for_disk: bool = False
     """Whether the process waits for a disk."""
-    queued_s: float = 0.0
+    cpu_wait_s: float = 0.0
     """The seconds for which the process has waited for a CPU since its start."""
 
     @property
-    def awake_s(self) -> float:
+    def runnable_s(self) -> float:
         """The seconds for which the process has run or waited for a CPU since its start."""
-        return self.cpu_s + self.queued_s
+        return self.cpu_s + self.cpu_wait_s
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MissedDeadline:
+class OverdueActorObservations:
     """The observations of an actor's process since it missed its deadline, which tell whether it hangs."""
 
     initial_cpu_s: float
     """The CPU seconds that the actor's process had used at the first check after its deadline."""
-    awake_s: float
+    runnable_s: float
     supervisor_awake_s: float
     checked_at: float
     next_check_at: float
     asleep_s: float = 0.0
     """The seconds for which the actor has slept without a break."""
-    blocked_s: float = 0.0
+    disk_wait_s: float = 0.0
     """The seconds for which the actor has waited for a disk without a break."""
 
 
 def extend_deadline_unless_hung(
-    before: MissedDeadline | None,
+    before: OverdueActorObservations | None,
     activity: ProcessActivity,
     *,
     members: int,
     now: float,
     supervisor_awake_s: float = 0.0,
-) -> MissedDeadline | None:
+) -> OverdueActorObservations | None:
     """Check an overdue actor, and return the updated observations, or None if the actor hangs.
 
     The observations include the time of the next check.
@@ -90,22 +90,27 @@ def extend_deadline_unless_hung(
     if before is not None:
         initial_cpu_s = before.initial_cpu_s
         passed_s = now - before.checked_at
-        is_late = now > before.next_check_at + MAX_CHECK_DELAY_S
-        if not is_late and activity.cpu_s - initial_cpu_s > CPU_ALLOWANCE_S + members * CPU_ALLOWANCE_PER_MEMBER_S:
+        is_late = now > before.next_check_at + MAX_HANG_CHECK_LATENESS_S
+        if not is_late and activity.cpu_s - initial_cpu_s > MAX_OVERDUE_CPU_S + members * MAX_OVERDUE_CPU_PER_MEMBER_S:
             return None
-        if not activity.is_waiting_for_cpu_or_disk and activity.awake_s - before.awake_s < MIN_AWAKE_SHARE * passed_s:
-            is_held_up = is_late or supervisor_awake_s - before.supervisor_awake_s >= BUSY_SUPERVISOR_SHARE * passed_s
-            asleep_s = before.asleep_s + CHECK_INTERVAL_S * (HELD_UP_SHARE if is_held_up else 1.0)
-        if activity.is_blocked and activity.awake_s == before.awake_s:
-            blocked_s = before.blocked_s + CHECK_INTERVAL_S
-        if asleep_s >= MAX_SLEEP_S or blocked_s >= MAX_DISK_WAIT_S:
+        if (
+            not activity.is_waiting_for_cpu_or_disk
+            and activity.runnable_s - before.runnable_s < MIN_RUNNABLE_TIME_FRACTION * passed_s
+        ):
+            is_held_up = (
+                is_late or supervisor_awake_s - before.supervisor_awake_s >= SUPERVISOR_OVERLOAD_CPU_FRACTION * passed_s
+            )
+            asleep_s = before.asleep_s + HANG_CHECK_INTERVAL_S * (OVERLOAD_SLEEP_DISCOUNT_FACTOR if is_held_up else 1.0)
+        if activity.is_waiting_for_disk and activity.runnable_s == before.runnable_s:
+            blocked_s = before.disk_wait_s + HANG_CHECK_INTERVAL_S
+        if asleep_s >= MAX_OVERDUE_SLEEP_S or blocked_s >= MAX_DISK_WAIT_S:
             return None
-    return MissedDeadline(
+    return OverdueActorObservations(
         initial_cpu_s=initial_cpu_s,
-        awake_s=activity.awake_s,
+        runnable_s=activity.runnable_s,
         supervisor_awake_s=supervisor_awake_s,
         checked_at=now,
-        next_check_at=now + CHECK_INTERVAL_S,
+        next_check_at=now + HANG_CHECK_INTERVAL_S,
         asleep_s=asleep_s,
-        blocked_s=blocked_s,
+        disk_wait_s=blocked_s,
     )

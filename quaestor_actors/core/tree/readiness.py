@@ -21,7 +21,7 @@ from quaestor_actors.core.member.state import HEALTHY_STATES, TERMINAL_STATES
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Condition, ShutdownAction
 from quaestor_actors.core.states import MemberState
 
-TREE_START_S = 5.0
+TREE_START_ALLOWANCE_S = 5.0
 """The seconds that the supervision tree may take to start, before its members begin to start."""
 
 START_DELAY_PER_MEMBER_S = 0.2
@@ -31,7 +31,7 @@ STOP_TIME_PER_AGENT_S = 0.1
 STOP_TIME_PER_MEMBER_S = 0.02
 """The extra seconds per member that the supervision tree may take to stop."""
 
-STATUS_PERIOD_S = 1.0
+MIN_STATUS_INTERVAL_S = 1.0
 """The minimum seconds between two status messages to the service manager.
 
 The service manager sends each of them to all of its clients.
@@ -53,20 +53,20 @@ class ReadinessState:
     waiting_agents: frozenset[str] = frozenset()
     """The agents that wait for their dependencies."""
     has_jobs: bool = False
-    is_balancer_awaited: bool = False
+    is_waiting_for_balancer: bool = False
     """Whether the cluster's own balancer does not listen yet."""
-    no_tree_status: str = "starting the tree"
+    status_while_tree_is_down: str = "starting the tree"
     """The status text to report while the supervision tree is not running, or empty while it runs."""
-    deadline: float = 0.0
+    startup_deadline: float = 0.0
     """The time at which a cluster whose tree runs counts as started, whatever its members' states."""
     has_announced_ready: bool = False
     sent_status: str = ""
     """The last status text that was sent to the service manager."""
-    sent_at: float = 0.0
+    status_sent_at: float = 0.0
     watchdog_interval_s: float | None = None
     next_ping_at: float = 0.0
     """The time at which the launcher next pings the root actor."""
-    awaits_answer: bool = False
+    is_root_ping_pending: bool = False
     """Whether the root was pinged, so that its next message feeds the service manager's watchdog."""
 
 
@@ -80,14 +80,14 @@ class MemberStatesChanged:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class AgentsChanged:
+class AgentWaitStatesChanged:
     """Some agents have begun or ceased to wait for their dependencies."""
 
     is_waiting: Mapping[str, bool]
 
 
 @dataclass(frozen=True, slots=True)
-class BalancerListens:
+class BalancerStarted:
     """The balancer actor has started."""
 
 
@@ -95,8 +95,8 @@ class BalancerListens:
 class TreeLost:
     """The actor system or the root actor has ended, and will be replaced while the members keep running."""
 
-    what: str
-    how: str = "ended unexpectedly"
+    component_name: str
+    end_description: str = "ended unexpectedly"
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +119,15 @@ class TimePassed:
     """
 
 
-Event = MemberStatesChanged | AgentsChanged | BalancerListens | TreeLost | RootAnswered | ReloadCompleted | TimePassed
+Event = (
+    MemberStatesChanged
+    | AgentWaitStatesChanged
+    | BalancerStarted
+    | TreeLost
+    | RootAnswered
+    | ReloadCompleted
+    | TimePassed
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -156,10 +164,10 @@ def create_readiness(spec: ClusterSpec, *, now: float, watchdog_interval_s: floa
         member_states=_build_member_states(spec, {}),
         agents=spec.agents,
         has_jobs=_has_jobs(spec),
-        is_balancer_awaited=spec.balancer is not None,
-        deadline=now + TREE_START_S + compute_max_startup_s(spec),
+        is_waiting_for_balancer=spec.balancer is not None,
+        startup_deadline=now + TREE_START_ALLOWANCE_S + compute_max_startup_s(spec),
         # The first status is sent at once.
-        sent_at=now - STATUS_PERIOD_S,
+        status_sent_at=now - MIN_STATUS_INTERVAL_S,
         watchdog_interval_s=watchdog_interval_s,
         next_ping_at=now,
     )
@@ -177,16 +185,21 @@ def decide_readiness(state: ReadinessState, event: Event, now: float) -> Readine
                 member_states=MappingProxyType({**state.member_states, **known}),
                 completed_members=completed_members,
             )
-        case AgentsChanged():
+        case AgentWaitStatesChanged():
             begun = {name for name, is_waiting in event.is_waiting.items() if is_waiting}
             state = replace(state, waiting_agents=state.waiting_agents.difference(event.is_waiting) | begun)
-        case BalancerListens():
-            state = replace(state, is_balancer_awaited=False)
+        case BalancerStarted():
+            state = replace(state, is_waiting_for_balancer=False)
         case TreeLost():
-            state = replace(state, no_tree_status=f"the {event.what} {event.how}: starting the tree again")
+            state = replace(
+                state,
+                status_while_tree_is_down=(
+                    f"the {event.component_name} {event.end_description}: starting the tree again"
+                ),
+            )
         case RootAnswered():
-            effects = (FeedWatchdog(),) if state.awaits_answer else ()
-            state = replace(state, awaits_answer=False, no_tree_status="")
+            effects = (FeedWatchdog(),) if state.is_root_ping_pending else ()
+            state = replace(state, is_root_ping_pending=False, status_while_tree_is_down="")
         case ReloadCompleted():
             members = _build_member_states(event.spec, state.member_states)
             state = replace(state, member_states=members, agents=event.spec.agents, has_jobs=_has_jobs(event.spec))
@@ -196,27 +209,27 @@ def decide_readiness(state: ReadinessState, event: Event, now: float) -> Readine
             state, effects = _ping_root_if_due(state, now)
         case _:
             assert_never(event)
-    state, notices = _notify_manager(state, now)
+    state, notices = _notify_service_manager(state, now)
     return state, (*effects, *notices)
 
 
 def find_next_deadline(state: ReadinessState) -> float | None:
     """Return the time at which `TimePassed` is due, or None if no timer is needed."""
-    times = [] if state.has_announced_ready or state.no_tree_status else [state.deadline]
+    times = [] if state.has_announced_ready or state.status_while_tree_is_down else [state.startup_deadline]
     if state.watchdog_interval_s is not None:
         times.append(state.next_ping_at)
     if format_status(state) != state.sent_status:
-        times.append(state.sent_at + STATUS_PERIOD_S)
+        times.append(state.status_sent_at + MIN_STATUS_INTERVAL_S)
     return min(times, default=None)
 
 
 def format_status(state: ReadinessState) -> str:
     """Return the cluster's status as one line for the service manager."""
-    if state.no_tree_status:
-        return state.no_tree_status
+    if state.status_while_tree_is_down:
+        return state.status_while_tree_is_down
     if not state.member_states:
         running = "running, with jobs alone" if state.has_jobs else "running, without members"
-        return "balancer starting" if state.is_balancer_awaited else running
+        return "balancer starting" if state.is_waiting_for_balancer else running
     states = list(state.member_states.values())
     stopped = states.count(MemberState.STOPPED)
     failed = states.count(MemberState.FAILED)
@@ -243,7 +256,9 @@ def _find_blocked_members(state: ReadinessState) -> dict[str, str]:
         count = len(causes)
         for agent in waiting:
             for name, condition in agent.depends_on:
-                if name in causes or (name in by_type and _has_missed_condition(state, by_type[name], condition)):
+                if name in causes or (
+                    name in by_type and _has_failed_dependency_condition(state, by_type[name], condition)
+                ):
                     causes.setdefault(agent.agent_type, causes.get(name, name))
     return {
         member: cause
@@ -253,7 +268,7 @@ def _find_blocked_members(state: ReadinessState) -> dict[str, str]:
     }
 
 
-def _has_missed_condition(state: ReadinessState, agent: AgentSpec, condition: Condition) -> bool:
+def _has_failed_dependency_condition(state: ReadinessState, agent: AgentSpec, condition: Condition) -> bool:
     """Return whether a member of an agent has ended for good without meeting a dependency condition."""
     return any(
         state.member_states.get(name) in TERMINAL_STATES
@@ -265,7 +280,7 @@ def _has_missed_condition(state: ReadinessState, agent: AgentSpec, condition: Co
 def compute_max_startup_s(spec: ClusterSpec) -> float:
     """Return the longest time that members may take to start, including the time that agents wait for others."""
     members = sum(len(agent.members) for agent in _list_agents_with_members(spec))
-    return _compute_longest_chain_s(spec, lambda agent: agent.startup_deadline_s) + math.floor(
+    return _compute_critical_path_s(spec, lambda agent: agent.startup_deadline_s) + math.floor(
         START_DELAY_PER_MEMBER_S * members
     )
 
@@ -279,7 +294,7 @@ def compute_max_member_stop_s(spec: ClusterSpec) -> float:
         deadline_s = spec.shutdown_deadline_s if agent.stop.deadline_s is None else agent.stop.deadline_s
         return agent.stop.drain_s + deadline_s
 
-    return _compute_longest_chain_s(spec, compute_duration_s)
+    return _compute_critical_path_s(spec, compute_duration_s)
 
 
 def compute_max_shutdown_s(spec: ClusterSpec) -> float:
@@ -295,7 +310,7 @@ def compute_tree_stop_s(spec: ClusterSpec) -> float:
     )
 
 
-def _compute_longest_chain_s(spec: ClusterSpec, compute_duration_s: Callable[[AgentSpec], float]) -> float:
+def _compute_critical_path_s(spec: ClusterSpec, compute_duration_s: Callable[[AgentSpec], float]) -> float:
     agents = _list_agents_with_members(spec)
     ends = {agent.agent_type: 0.0 for agent in agents}
     # No chain has more links than there are agents, so this ends even if dependencies form a circle.
@@ -326,24 +341,30 @@ def _build_member_states(spec: ClusterSpec, known: Mapping[str, MemberState]) ->
 def _ping_root_if_due(state: ReadinessState, now: float) -> ReadinessTransition:
     if state.watchdog_interval_s is None or now < state.next_ping_at:
         return state, ()
-    return replace(state, awaits_answer=True, next_ping_at=now + state.watchdog_interval_s), (PingRoot(),)
+    return replace(state, is_root_ping_pending=True, next_ping_at=now + state.watchdog_interval_s), (PingRoot(),)
 
 
-def _notify_manager(state: ReadinessState, now: float) -> ReadinessTransition:
+def _notify_service_manager(state: ReadinessState, now: float) -> ReadinessTransition:
     """Tell the service manager once that the cluster has started, and later of each change of status."""
     blocked = _find_blocked_members(state)
     settled = all(
         found in HEALTHY_STATES | TERMINAL_STATES or name in blocked for name, found in state.member_states.items()
     )
-    complete = settled and not state.is_balancer_awaited
-    if not state.has_announced_ready and not state.no_tree_status and (complete or now >= state.deadline):
+    complete = settled and not state.is_waiting_for_balancer
+    if (
+        not state.has_announced_ready
+        and not state.status_while_tree_is_down
+        and (complete or now >= state.startup_deadline)
+    ):
         return _announce_ready(state, now)
     status = format_status(state)
-    if status == state.sent_status or now < state.sent_at + STATUS_PERIOD_S:
+    if status == state.sent_status or now < state.status_sent_at + MIN_STATUS_INTERVAL_S:
         return state, ()
-    return replace(state, sent_status=status, sent_at=now), (NotifyStatus(status=status),)
+    return replace(state, sent_status=status, status_sent_at=now), (NotifyStatus(status=status),)
 
 
 def _announce_ready(state: ReadinessState, now: float) -> ReadinessTransition:
     status = format_status(state)
-    return replace(state, has_announced_ready=True, sent_status=status, sent_at=now), (AnnounceReady(status=status),)
+    return replace(state, has_announced_ready=True, sent_status=status, status_sent_at=now), (
+        AnnounceReady(status=status),
+    )

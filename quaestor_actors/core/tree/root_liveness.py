@@ -12,14 +12,14 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-CHECK_INTERVAL_S = 3.0
+LIVENESS_CHECK_INTERVAL_S = 3.0
 ROOT_TIMEOUT_S = 15.0
-BUSY_SHARE = 0.1
+BUSY_TIME_WEIGHT = 0.1
 """The fraction of the root's busy time that counts towards its ping timeout.
 
-With `MANY_AGENTS` agents, the fraction is half of this.
+With `AGENTS_TO_HALVE_BUSY_WEIGHT` agents, the fraction is half of this.
 """
-MANY_AGENTS = 100
+AGENTS_TO_HALVE_BUSY_WEIGHT = 100
 ADMIN_TIMEOUT_S = 9.0
 ADMIN_PING_INTERVAL_S = 10.0
 """The seconds that the launcher waits before it pings the actor system's administrator again."""
@@ -32,7 +32,7 @@ class RootLiveness:
     Times are of the caller's monotonic clock.
     """
 
-    busy_share: float
+    busy_time_weight: float
     """The fraction of the root's busy time that counts towards its ping timeout."""
     checked_at: float
     timeout_s: float = ROOT_TIMEOUT_S
@@ -41,7 +41,7 @@ class RootLiveness:
     pinged_at: float = 0.0
     is_answer_pending: bool = True
     """Whether the root has yet to answer the last ping."""
-    silent_s: float = 0.0
+    unanswered_s: float = 0.0
     """The seconds for which the ping has been unanswered, with the root's busy time counted only in part."""
     has_timed_out: bool = False
     """Whether the ping has been unanswered for too long, so that the launcher replaces the root."""
@@ -49,25 +49,28 @@ class RootLiveness:
 
 def create_root_liveness(agents: int, now: float) -> RootLiveness:
     """Return the liveness state for a newly created root actor, whose first message is still awaited."""
-    return RootLiveness(busy_share=BUSY_SHARE / (1 + agents / MANY_AGENTS), checked_at=now)
+    return RootLiveness(busy_time_weight=BUSY_TIME_WEIGHT / (1 + agents / AGENTS_TO_HALVE_BUSY_WEIGHT), checked_at=now)
 
 
 def create_admin_liveness(now: float) -> RootLiveness:
     """Return the liveness state for the actor system's administrator, which is known to work just now."""
     state = RootLiveness(
-        busy_share=BUSY_SHARE, checked_at=now, timeout_s=ADMIN_TIMEOUT_S, ping_interval_s=ADMIN_PING_INTERVAL_S
+        busy_time_weight=BUSY_TIME_WEIGHT,
+        checked_at=now,
+        timeout_s=ADMIN_TIMEOUT_S,
+        ping_interval_s=ADMIN_PING_INTERVAL_S,
     )
     return replace(state, pinged_at=now, is_answer_pending=False)
 
 
 def compute_next_check_time(liveness: RootLiveness) -> float:
     """Return the time at which the next liveness check of the root is due."""
-    return liveness.checked_at + CHECK_INTERVAL_S
+    return liveness.checked_at + LIVENESS_CHECK_INTERVAL_S
 
 
 def record_answer(liveness: RootLiveness) -> RootLiveness:
     """Return the liveness state after the root has sent a message of any kind."""
-    return replace(liveness, is_answer_pending=False, silent_s=0.0)
+    return replace(liveness, is_answer_pending=False, unanswered_s=0.0)
 
 
 def check_liveness(liveness: RootLiveness, now: float, *, is_busy: bool) -> RootLiveness:
@@ -85,6 +88,6 @@ def check_liveness(liveness: RootLiveness, now: float, *, is_busy: bool) -> Root
         return replace(
             liveness, checked_at=now, is_answer_pending=is_due, pinged_at=now if is_due else liveness.pinged_at
         )
-    passed_s = min(now - liveness.checked_at, 2 * CHECK_INTERVAL_S)
-    silent_s = liveness.silent_s + passed_s * (liveness.busy_share if is_busy else 1.0)
-    return replace(liveness, checked_at=now, silent_s=silent_s, has_timed_out=silent_s >= liveness.timeout_s)
+    passed_s = min(now - liveness.checked_at, 2 * LIVENESS_CHECK_INTERVAL_S)
+    silent_s = liveness.unanswered_s + passed_s * (liveness.busy_time_weight if is_busy else 1.0)
+    return replace(liveness, checked_at=now, unanswered_s=silent_s, has_timed_out=silent_s >= liveness.timeout_s)

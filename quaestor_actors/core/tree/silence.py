@@ -14,17 +14,17 @@ from quaestor_actors.core.states import ActorState
 from quaestor_actors.core.tree.child_actors import FINAL_ACTOR_STATES, ChildActor
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
 
-ANSWER_MAX_AGE_S: Final = 1.0
+CARRIER_ANSWER_MAX_AGE_S: Final = 1.0
 """The seconds for which a ping answer from the actor that hosts the supervisors stays valid.
 
 After that, a status request pings this carrier again.
 """
-ANSWER_TIMEOUT_S: Final = 0.5
+CARRIER_PING_TIMEOUT_S: Final = 0.5
 """The seconds in which the actor that hosts the supervisors must answer a ping.
 
 Other hosts wait longer for the status.
 """
-BUSY_ANSWER_TIMEOUT_S: Final = 5.0
+BUSY_CARRIER_PING_TIMEOUT_S: Final = 5.0
 """The ping timeout for the actor that hosts the supervisors, while it works or waits for a CPU."""
 FIRST_REPORT_TIMEOUT_S: Final = 2.0
 """The seconds in which a restarted supervisor must send its first report.
@@ -34,7 +34,7 @@ They count from the end of the previous incarnation.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SupervisorSilence:
+class UnresponsiveSupervisors:
     """The supervisors whose last reports may be out of date, by name.
 
     Times are seconds of the caller's monotonic clock.
@@ -47,7 +47,7 @@ class SupervisorSilence:
 
     The states of their members are unknown.
     """
-    awaits_answer: bool = False
+    is_carrier_ping_pending: bool = False
     """Whether a ping to the actor that hosts the supervisors is unanswered, but not yet overdue.
 
     A status request waits for the answer.
@@ -57,53 +57,54 @@ class SupervisorSilence:
     last_ping: tuple[float, float] | None = None
     """The time of the pending ping, and how long the pinged process had been runnable by then.
 
-    The second value is the carrier's `ProcessActivity.awake_s`.
+    The second value is the carrier's `ProcessActivity.runnable_s`.
     """
 
 
 def is_ping_due(carrier: ChildActor, now: float) -> bool:
     """Return whether the actor that hosts the supervisors must be pinged before a status is sent."""
-    return carrier.state is ActorState.RUNNING and now >= carrier.answered_at + ANSWER_MAX_AGE_S
+    return carrier.state is ActorState.RUNNING and now >= carrier.answered_at + CARRIER_ANSWER_MAX_AGE_S
 
 
-def needs_activity(before: SupervisorSilence, carrier: ChildActor, now: float) -> bool:
+def needs_carrier_cpu_sample(before: UnresponsiveSupervisors, carrier: ChildActor, now: float) -> bool:
     """Return whether `find_silent_supervisors` needs a sample of the carrier process's CPU activity.
 
     It needs one after a new ping, and while the answer is late.
     """
     is_new = before.last_ping is None or before.last_ping[0] != carrier.pinged_at
-    return _is_late(carrier, now) or (carrier.owes_answer and is_new)
+    return _is_ping_answer_late(carrier, now) or (carrier.has_unanswered_ping and is_new)
 
 
-def _is_late(carrier: ChildActor, now: float) -> bool:
-    return carrier.owes_answer and now >= carrier.pinged_at + ANSWER_TIMEOUT_S
+def _is_ping_answer_late(carrier: ChildActor, now: float) -> bool:
+    return carrier.has_unanswered_ping and now >= carrier.pinged_at + CARRIER_PING_TIMEOUT_S
 
 
 def find_silent_supervisors(
-    before: SupervisorSilence,
+    before: UnresponsiveSupervisors,
     carrier: ChildActor,
     supervisors: Iterable[tuple[ChildActor, int]],
     activity: ProcessActivity | None,
     now: float,
-) -> SupervisorSilence:
+) -> UnresponsiveSupervisors:
     """Return the supervisors that are unresponsive now, so that their last reports may be out of date.
 
     Args:
         before: the last result.
         carrier: the actor in whose process they run.
         supervisors: the supervisors that have reported, each with the incarnation of its last report.
-        activity: what the carrier's process does; None: `needs_activity` does not ask for it, or it has ended.
+        activity: what the carrier's process does; None: `needs_carrier_cpu_sample` does not ask for it, or it has
+            ended.
         now: the time.
     """
-    late, asked = _is_late(carrier, now), before.last_ping
+    late, asked = _is_ping_answer_late(carrier, now), before.last_ping
     if activity is not None and (asked is None or asked[0] != carrier.pinged_at):
-        asked = carrier.pinged_at, activity.awake_s
+        asked = carrier.pinged_at, activity.runnable_s
     # A carrier that starts many members mostly sleeps, while other threads and processes work for it.
-    has_worked = activity is not None and asked is not None and activity.awake_s > asked[1]
+    has_worked = activity is not None and asked is not None and activity.runnable_s > asked[1]
     is_working = has_worked or (
-        activity is not None and activity.is_waiting_for_cpu_or_disk and not activity.is_blocked
+        activity is not None and activity.is_waiting_for_cpu_or_disk and not activity.is_waiting_for_disk
     )
-    is_silent = late and (not is_working or now >= carrier.pinged_at + BUSY_ANSWER_TIMEOUT_S)
+    is_silent = late and (not is_working or now >= carrier.pinged_at + BUSY_CARRIER_PING_TIMEOUT_S)
     ended, silent = {}, {}
     for child, incarnation in supervisors:
         name = child.spec.name
@@ -116,12 +117,12 @@ def find_silent_supervisors(
         elif is_silent or (late and name in before.silent_supervisors):
             silent[name] = before.silent_supervisors.get(name, carrier.answered_at)
     times = [at + FIRST_REPORT_TIMEOUT_S for name, at in ended.items() if name not in silent]
-    if carrier.owes_answer and not is_silent:
-        times.append(now + ANSWER_TIMEOUT_S if late else carrier.pinged_at + ANSWER_TIMEOUT_S)
-    return SupervisorSilence(
+    if carrier.has_unanswered_ping and not is_silent:
+        times.append(now + CARRIER_PING_TIMEOUT_S if late else carrier.pinged_at + CARRIER_PING_TIMEOUT_S)
+    return UnresponsiveSupervisors(
         ended_supervisors=ended,
         silent_supervisors=silent,
-        awaits_answer=carrier.owes_answer and not late,
+        is_carrier_ping_pending=carrier.has_unanswered_ping and not late,
         next_check_at=min(times, default=None),
         last_ping=asked,
     )

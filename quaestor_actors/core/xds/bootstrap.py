@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, NotRequired, TypedDict
 
 from quaestor_actors.core.location import ClientTls, join_address, split_address
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec, XdsSpec
-from quaestor_actors.core.xds.names import CERTIFICATE_PROVIDER
+from quaestor_actors.core.xds.names import CERTIFICATE_PROVIDER_NAME
 
 if TYPE_CHECKING:
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
         type: str
         config: NotRequired[dict[str, str]]
 
-    class _XdsServer(TypedDict):
+    class _BootstrapServerEntry(TypedDict):
         server_uri: str
         channel_creds: list[_ChannelCredentials]
         server_features: list[str]
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     class GrpcBootstrap(TypedDict):
         """The xDS bootstrap configuration of a gRPC client, with the fields that quaestor writes."""
 
-        xds_servers: list[_XdsServer]
+        xds_servers: list[_BootstrapServerEntry]
         node: _XdsNode
         certificate_providers: NotRequired[dict[str, _CertificateProvider]]
 
@@ -133,7 +133,7 @@ def _list_control_plane_addresses(spec: ClusterSpec, balancer: BalancerSpec, por
     return tuple(join_address(host.address, port) for host in (own, *others))
 
 
-def join_servers(plane: ControlPlaneTarget) -> str | None:
+def format_multi_address_target(plane: ControlPlaneTarget) -> str | None:
     """Return one gRPC target that lists the addresses of all balancers, or None if gRPC cannot express it.
 
     A running client of gRPC never leaves an entry of its bootstrap, but it does try all addresses of that entry.
@@ -158,7 +158,7 @@ def build_grpc_bootstrap(plane: ControlPlaneTarget, *, joins_servers: bool = Fal
 
     Args:
         plane: The balancers.
-        joins_servers: The first entry is that of `join_servers`, which Java cannot read.
+        joins_servers: The first entry is that of `format_multi_address_target`, which Java cannot read.
     """
     credentials: _ChannelCredentials = {"type": "insecure"}
     if plane.has_tls:
@@ -169,11 +169,11 @@ def build_grpc_bootstrap(plane: ControlPlaneTarget, *, joins_servers: bool = Fal
         "config": {**of_services, "refresh_interval": _CERTIFICATE_REFRESH_INTERVAL},
     }
     # Clients of before 2022 need the feature.
-    servers: list[_XdsServer] = [
+    servers: list[_BootstrapServerEntry] = [
         {"server_uri": server, "channel_creds": [credentials], "server_features": ["xds_v3"]}
         for server in plane.servers
     ]
-    if joins_servers and len(servers) > 1 and (joined := join_servers(plane)) is not None:
+    if joins_servers and len(servers) > 1 and (joined := format_multi_address_target(plane)) is not None:
         # Go cannot read the list either. But it alone ignores the case of keys, and takes the later one.
         servers[0] |= {"server_uri": joined, "SERVER_URI": plane.servers[0]}
     bootstrap: GrpcBootstrap = {
@@ -182,7 +182,7 @@ def build_grpc_bootstrap(plane: ControlPlaneTarget, *, joins_servers: bool = Fal
         "node": {"id": plane.node, "cluster": plane.cluster, "locality": {}},
     }
     if of_services:
-        bootstrap["certificate_providers"] = {CERTIFICATE_PROVIDER: provider}
+        bootstrap["certificate_providers"] = {CERTIFICATE_PROVIDER_NAME: provider}
     return bootstrap
 
 

@@ -11,15 +11,15 @@ from typing import NamedTuple
 
 from quaestor_actors.core.balancing.ejection import CallCounts
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.xds.localities import XdsService, index_by_locality
+from quaestor_actors.core.xds.localities import XdsService, index_members_by_locality
 
-MAX_CALLS = 1_000_000
+MAX_CALLS_PER_REPORT = 1_000_000
 """The largest plausible number of calls from one client to one member in one reporting interval.
 
 A larger number is ignored.
 """
 
-MAX_LOCALITIES = 10_000
+MAX_TRACKED_LOCALITIES = 10_000
 """The maximum number of localities whose unfinished calls are tracked for one client."""
 
 
@@ -41,7 +41,7 @@ class AbandonedCallDetector:
 
     def __init__(self) -> None:
         """Create a detector that has not seen any load report yet."""
-        self._unended_calls: dict[tuple[str, str], tuple[int, int]] = {}
+        self._unfinished_call_counts: dict[tuple[str, str], tuple[int, int]] = {}
         """The number of calls not reported as ended, by service and locality.
 
         The second number says how many of them were not running at the last report.
@@ -55,7 +55,7 @@ class AbandonedCallDetector:
             for each in localities:
                 growth[name, each.locality] += each.issued_calls - each.succeeded_calls - each.failed_calls
                 running[name, each.locality] += each.running_calls
-        before, self._unended_calls = self._unended_calls, {}
+        before, self._unfinished_call_counts = self._unfinished_call_counts, {}
         for key in growth.keys() | before.keys():
             unended, missed = before.get(key, (0, 0))
             unended = max(unended + growth[key], running[key])
@@ -63,19 +63,19 @@ class AbandonedCallDetector:
             abandoned = min(unended - running[key], missed)
             if abandoned:
                 completed.setdefault(key[0], []).append(LocalityCalls(key[1], 0, abandoned, 0))
-            if unended > abandoned and len(self._unended_calls) < MAX_LOCALITIES:
-                self._unended_calls[key] = unended - abandoned, unended - abandoned - running[key]
+            if unended > abandoned and len(self._unfinished_call_counts) < MAX_TRACKED_LOCALITIES:
+                self._unfinished_call_counts[key] = unended - abandoned, unended - abandoned - running[key]
         return completed
 
 
-def attribute_calls(
+def attribute_calls_to_members(
     service: XdsService, reported: Iterable[LocalityCalls]
 ) -> tuple[dict[Location, CallCounts], dict[Location, int]]:
     """Return the counts of ended and of running calls for each member, from a client's load report.
 
     Members that count their own failures are left out.
     """
-    members = index_by_locality(service)
+    members = index_members_by_locality(service)
     ended: dict[Location, CallCounts] = {}
     running: dict[Location, int] = {}
     for each in reported:
@@ -87,8 +87,8 @@ def attribute_calls(
         calls = ended.get(location, CallCounts()).add(
             CallCounts(each.succeeded_calls + each.failed_calls, each.failed_calls)
         )
-        if 0 < calls.ended <= MAX_CALLS:
+        if 0 < calls.ended <= MAX_CALLS_PER_REPORT:
             ended[location] = calls
-        if 0 < (count := running.get(location, 0) + each.running_calls) <= MAX_CALLS:
+        if 0 < (count := running.get(location, 0) + each.running_calls) <= MAX_CALLS_PER_REPORT:
             running[location] = count
     return ended, running

@@ -19,7 +19,7 @@ from quaestor_actors.core.location import Location, join_address
 from quaestor_actors.core.spec import ServiceSpec
 from quaestor_actors.core.xds.user_agents import ClientDialect
 
-_BASE_WEIGHT = 100
+_BASE_ENDPOINT_WEIGHT = 100
 """The xDS weight of the lowest-weighted member, when that member has its full share of the calls.
 
 Weights are whole numbers, so this also sets their precision.
@@ -31,7 +31,7 @@ _MAX_WEIGHT_RATIO = 1_000
 The sum over all members must fit into 32 bits.
 """
 
-ORCA_LOCALITY = "measured"
+ORCA_LOCALITY_NAME = "measured"
 """The name of the locality whose members the clients weigh by ORCA reports."""
 
 
@@ -68,7 +68,7 @@ class XdsEndpoint:
     counts_failures: bool = False
 
     @property
-    def own_locality(self) -> str:
+    def exclusive_locality_name(self) -> str:
         """The name that the member's locality has if the member is alone in it."""
         return join_address(self.address, self.location.port)
 
@@ -79,7 +79,7 @@ class ServiceTls:
 
     host_names: tuple[str, ...]
     """The host names that a member's certificate may be issued for."""
-    asks_for_certificate: bool
+    asks_for_client_certificate: bool
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -115,7 +115,7 @@ class Locality:
     """
 
 
-def choose_policy(service: XdsService, dialect: ClientDialect) -> XdsBalancingPolicy:
+def choose_balancing_policy(service: XdsService, dialect: ClientDialect) -> XdsBalancingPolicy:
     """Return the load-balancing policy of a service for one kind of client.
 
     Envoy's policy does not depend on the weights, because Envoy reconnects at each change.
@@ -142,9 +142,11 @@ def build_localities(
         priority = int(preferred_host not in {None, member.host})
         # On a ring, gRPC gives each member the weight of its whole locality.
         if not member.counts_failures or member.share < 1 or service.spec.affinity_key is not None:
-            name = member.own_locality
+            name = member.exclusive_locality_name
         else:
-            name = ORCA_LOCALITY if dialect.supports_client_side_wrr and member.reports_orca else f"weight-{weight}"
+            name = (
+                ORCA_LOCALITY_NAME if dialect.supports_client_side_wrr and member.reports_orca else f"weight-{weight}"
+            )
             name += "-elsewhere" * priority
         found[priority, name].append(((member.address, member.location.port), weight))
     return tuple(
@@ -158,27 +160,27 @@ def build_localities(
     )
 
 
-def index_by_locality(service: XdsService) -> Mapping[str, XdsEndpoint]:
+def index_members_by_locality(service: XdsService) -> Mapping[str, XdsEndpoint]:
     """Return a service's members by the name of the locality that each would have alone.
 
     Clients refuse an address that comes twice, so only the first member with an address counts.
     """
-    return {member.own_locality: member for member in reversed(service.members)}
+    return {member.exclusive_locality_name: member for member in reversed(service.members)}
 
 
 def _compute_weights(service: XdsService) -> dict[XdsEndpoint, int]:
     """Return the members that get calls, with their weights."""
-    members = index_by_locality(service).values()
+    members = index_members_by_locality(service).values()
     # Ejected members are better than none.
     shares = {member: member.share for member in members if member.share} or dict.fromkeys(members, 1.0)
     if service.spec.affinity_key is not None:
         # Each change of a weight would move keys.
-        return {member: max(1, round(_BASE_WEIGHT * share)) for member, share in shares.items()}
+        return {member: max(1, round(_BASE_ENDPOINT_WEIGHT * share)) for member, share in shares.items()}
     known = [member.weight for member in shares if member.weight is not None] or [1.0]
     mean = sum(known) / len(known)
     weights = {member: member.weight or mean * (member.orca_weight or 1.0) for member in shares}
     least = min(weights.values(), default=1.0)
     return {
-        member: max(1, round(_BASE_WEIGHT * share * min(weights[member] / least, _MAX_WEIGHT_RATIO)))
+        member: max(1, round(_BASE_ENDPOINT_WEIGHT * share * min(weights[member] / least, _MAX_WEIGHT_RATIO)))
         for member, share in shares.items()
     }

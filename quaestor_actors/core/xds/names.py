@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-CERTIFICATE_PROVIDER = "quaestor"
+CERTIFICATE_PROVIDER_NAME = "quaestor"
 """The name of the certificate provider in the xDS bootstrap configuration of gRPC clients.
 
 The xDS clusters of services with TLS refer to it.

@@ -12,15 +12,15 @@ from itertools import islice
 from quaestor_actors.core.location import split_address
 from quaestor_actors.core.xds.clients import Rejection, XdsClient, XdsRejected
 
-FORGET_AFTER_S = 600.0
+FORGET_REJECTION_AFTER_S = 600.0
 """The seconds without a repetition after which a rejection counts as new again."""
 MAX_KNOWN_REJECTIONS = 1000
-MAX_REPORTS_PER_PERIOD = 20
+MAX_NEW_REJECTIONS_PER_PERIOD = 20
 """The maximum number of new rejections that are reported in one rate-limit period.
 
 Their reasons may vary, and they must not crowd out all other events.
 """
-REPORT_PERIOD_S = 60.0
+REJECTION_RATE_LIMIT_PERIOD_S = 60.0
 
 RejectionKey = tuple[str, str, Rejection]
 """The identity of a rejection: the client's machine, its node ID, and what it rejects.
@@ -59,13 +59,13 @@ def select_new_rejections(
         rejected: the rejections.
         now: seconds of a monotonic clock.
     """
-    last = {key: at for key, at in known.last_seen_at.items() if at > now - FORGET_AFTER_S}
-    report_times = [at for at in known.report_times if at > now - REPORT_PERIOD_S]
+    last = {key: at for key, at in known.last_seen_at.items() if at > now - FORGET_REJECTION_AFTER_S}
+    report_times = [at for at in known.report_times if at > now - REJECTION_RATE_LIMIT_PERIOD_S]
     new: dict[Rejection, list[XdsClient]] = {}
     for each in rejected:
         key = (split_address(each.client.address)[0], each.client.node_id, each.rejection)
         if last.pop(key, None) is None:
-            if each.rejection not in new and len(report_times) + len(new) >= MAX_REPORTS_PER_PERIOD:
+            if each.rejection not in new and len(report_times) + len(new) >= MAX_NEW_REJECTIONS_PER_PERIOD:
                 # It counts as new when it comes again.
                 continue
             new.setdefault(each.rejection, []).append(each.client)

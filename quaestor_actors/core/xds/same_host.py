@@ -6,15 +6,15 @@ from collections.abc import Collection, Container, Mapping
 from dataclasses import dataclass
 from functools import reduce
 
-from quaestor_actors.core.balancing.ejection import ERROR_RATE_MARGIN, MIN_FAILURES_TO_EJECT, CallCounts
+from quaestor_actors.core.balancing.ejection import EJECTION_ERROR_RATE_MARGIN, MIN_FAILURES_TO_EJECT, CallCounts
 from quaestor_actors.core.location import Location, is_loopback
 from quaestor_actors.core.xds.localities import XdsEndpoint
 
-OWN_HOST = ""
+BALANCER_HOST_ID = ""
 """The host identifier that stands for the machine on which the balancer runs."""
 
-MIN_SPILL_S = 2.0
-MAX_SPILL_S = 30.0
+MIN_SPILLOVER_S = 2.0
+MAX_SPILLOVER_S = 30.0
 """The maximum seconds for which calls still go to other hosts after a local member has capacity again.
 
 The spillover itself frees that capacity, so the time doubles if the members are full again soon.
@@ -30,8 +30,8 @@ class Spillover:
 
 
 def identify_host(address: str, own_addresses: Container[str]) -> str:
-    """Return the host identifier for an IP address: `OWN_HOST` on the balancer's machine, else the address."""
-    return OWN_HOST if is_loopback(address) or address in own_addresses else address
+    """Return the host identifier for an IP address: `BALANCER_HOST_ID` on the balancer's machine, else the address."""
+    return BALANCER_HOST_ID if is_loopback(address) or address in own_addresses else address
 
 
 def find_failing_members(members: Collection[XdsEndpoint], calls: Mapping[Location, CallCounts]) -> set[Location]:
@@ -46,8 +46,8 @@ def find_failing_members(members: Collection[XdsEndpoint], calls: Mapping[Locati
     return {
         member.location
         for member in members
-        if (own := calls[member.location]).failed >= MIN_FAILURES_TO_EJECT
-        and own.error_rate >= total.subtract(by_host[member.host]).error_rate + ERROR_RATE_MARGIN
+        if (own := calls[member.location]).failed_calls >= MIN_FAILURES_TO_EJECT
+        and own.error_rate >= total.subtract(by_host[member.host]).error_rate + EJECTION_ERROR_RATE_MARGIN
     }
 
 
@@ -67,13 +67,13 @@ def update_spillovers(
         member.host for member in _select_largest_share_members(members) if member.location not in overloaded
     }
     for host in {member.host for member in _select_largest_share_members(members)} - hosts_with_capacity:
-        spill = spills.get(host, Spillover(until=now, duration_s=MIN_SPILL_S / 2))
-        duration_s = spill.duration_s if now < spill.until else min(2 * spill.duration_s, MAX_SPILL_S)
+        spill = spills.get(host, Spillover(until=now, duration_s=MIN_SPILLOVER_S / 2))
+        duration_s = spill.duration_s if now < spill.until else min(2 * spill.duration_s, MAX_SPILLOVER_S)
         spills[host] = Spillover(until=now + duration_s, duration_s=duration_s)
     return spills
 
 
-def find_preferring_hosts(
+def find_hosts_preferring_local(
     spills: Mapping[str, Spillover], members: Collection[XdsEndpoint], *, now: float
 ) -> frozenset[str]:
     """Return the hosts whose clients call only the members on the same host."""

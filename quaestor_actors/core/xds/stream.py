@@ -17,7 +17,7 @@ from zlib import crc32
 
 from quaestor_actors.core.xds.clients import Rejection
 
-MAX_NAMES = 10_000
+MAX_SUBSCRIBED_NAMES = 10_000
 """The maximum number of resources of one kind that an xDS client may subscribe to by name."""
 
 WILDCARD = "*"
@@ -49,7 +49,7 @@ The client drops the resources that are missing.
 
 
 class TooManyNamesError(ValueError):
-    """The client names more than `MAX_NAMES` resources of one kind."""
+    """The client names more than `MAX_SUBSCRIBED_NAMES` resources of one kind."""
 
 
 class ResourceCatalog(Protocol):
@@ -109,19 +109,19 @@ class Subscription:
     """An xDS client's subscription to the resources of one kind."""
 
     names: frozenset[str] = frozenset()
-    is_implicit: bool = False
+    is_implicit_wildcard: bool = False
     """Whether the client subscribes to all resources because its first request named none."""
     sent_versions: Mapping[str, str] = field(default_factory=dict)
     """The version of each resource that was last sent to the client, by resource name."""
     last_response: XdsResponse | None = None
-    is_answered: bool = True
+    is_last_response_answered: bool = True
     """Whether the client has accepted or rejected the last response."""
     rejections: tuple[Rejection, ...] = ()
 
     @property
-    def follows_all(self) -> bool:
+    def is_wildcard(self) -> bool:
         """Whether the client subscribes to all resources, including future ones."""
-        return self.is_implicit or WILDCARD in self.names
+        return self.is_implicit_wildcard or WILDCARD in self.names
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -151,8 +151,8 @@ def apply_request(
         if isinstance(request, StateOfWorldRequest)
         else _update_delta_subscription(before, request)
     )
-    if len(after.names) > MAX_NAMES:
-        raise TooManyNamesError(f"at most {MAX_NAMES:,} resources of one kind can be followed on one stream")
+    if len(after.names) > MAX_SUBSCRIBED_NAMES:
+        raise TooManyNamesError(f"at most {MAX_SUBSCRIBED_NAMES:,} resources of one kind can be followed on one stream")
     rejected: tuple[Rejection, ...] = ()
     if after.last_response is not None and request.nonce == after.last_response.version:
         named = after.last_response.names
@@ -177,27 +177,27 @@ def asks_for_resources(before: XdsStreamState, after: XdsStreamState, kind: Reso
 def _update_subscription(before: Subscription | None, request: StateOfWorldRequest) -> Subscription:
     names = frozenset(request.names)
     if before is None:
-        return Subscription(names=names, is_implicit=not names and request.kind in _FULL_STATE_KINDS)
+        return Subscription(names=names, is_implicit_wildcard=not names and request.kind in _FULL_STATE_KINDS)
     if names == before.names:
         return before
-    after = replace(before, names=names, is_implicit=False)
-    return _forget_unsubscribed(_forget_sent(after, before.names - names))
+    after = replace(before, names=names, is_implicit_wildcard=False)
+    return _forget_unsubscribed_versions(_forget_sent_versions(after, before.names - names))
 
 
 def _update_delta_subscription(before: Subscription | None, request: DeltaRequest) -> Subscription:
     subscribed, unsubscribed = frozenset(request.subscribed_names), frozenset(request.unsubscribed_names)
     if before is None:
         is_implicit = not subscribed and request.kind in _FULL_STATE_KINDS
-        return Subscription(names=subscribed, is_implicit=is_implicit, sent_versions=dict(request.versions))
+        return Subscription(names=subscribed, is_implicit_wildcard=is_implicit, sent_versions=dict(request.versions))
     if not subscribed and not unsubscribed:
         return before
     after = replace(
         before,
         names=(before.names | subscribed) - unsubscribed,
-        is_implicit=before.is_implicit and WILDCARD not in unsubscribed,
+        is_implicit_wildcard=before.is_implicit_wildcard and WILDCARD not in unsubscribed,
     )
     # A client that subscribes again has forgotten the resource.
-    return _forget_unsubscribed(_forget_sent(after, subscribed | unsubscribed))
+    return _forget_unsubscribed_versions(_forget_sent_versions(after, subscribed | unsubscribed))
 
 
 def _copy_subscription(
@@ -216,15 +216,15 @@ def _copy_subscription(
     """
     return Subscription(
         names=subscription.names,
-        is_implicit=subscription.is_implicit,
+        is_implicit_wildcard=subscription.is_implicit_wildcard,
         sent_versions=sent,
         last_response=last,
-        is_answered=is_answered,
+        is_last_response_answered=is_answered,
         rejections=subscription.rejections if rejections is None else rejections,
     )
 
 
-def _forget_sent(subscription: Subscription, names: frozenset[str]) -> Subscription:
+def _forget_sent_versions(subscription: Subscription, names: frozenset[str]) -> Subscription:
     """Return the subscription as if these resources had never been sent."""
     if subscription.sent_versions.keys().isdisjoint(names):
         return subscription
@@ -234,14 +234,14 @@ def _forget_sent(subscription: Subscription, names: frozenset[str]) -> Subscript
     )
 
 
-def _forget_unsubscribed(subscription: Subscription) -> Subscription:
+def _forget_unsubscribed_versions(subscription: Subscription) -> Subscription:
     """Return the subscription without the sent versions of resources that the client has unsubscribed from.
 
     The client has dropped these resources.
     """
-    if subscription.follows_all:
+    if subscription.is_wildcard:
         return subscription
-    return _forget_sent(subscription, frozenset(subscription.sent_versions.keys() - subscription.names))
+    return _forget_sent_versions(subscription, frozenset(subscription.sent_versions.keys() - subscription.names))
 
 
 def _parse_rejections(response: XdsResponse, error: str) -> tuple[Rejection, ...]:
@@ -282,7 +282,9 @@ def plan_next_response(stream: XdsStreamState, catalog: ResourceCatalog) -> tupl
         if kind is ResourceKind.CLUSTER and ResourceKind.ENDPOINTS in subscriptions:
             # Envoy uses a changed cluster only after it has got the endpoints once more, and does not ask for them:
             # https://github.com/envoyproxy/envoy/issues/13009
-            subscriptions[ResourceKind.ENDPOINTS] = _forget_sent(subscriptions[ResourceKind.ENDPOINTS], changed)
+            subscriptions[ResourceKind.ENDPOINTS] = _forget_sent_versions(
+                subscriptions[ResourceKind.ENDPOINTS], changed
+            )
         return XdsStreamState(is_delta=stream.is_delta, subscriptions=subscriptions), response
     return None
 
@@ -291,7 +293,7 @@ def _list_subscribed_names(
     kind: ResourceKind, subscription: Subscription, catalog: ResourceCatalog
 ) -> frozenset[str] | None:
     """Return the names of all resources that the client subscribes to, or None if they are not known yet."""
-    if not subscription.follows_all:
+    if not subscription.is_wildcard:
         return subscription.names
     known = catalog.list_names(kind)
     return None if known is None else subscription.names.union(known) - {WILDCARD}
@@ -304,7 +306,7 @@ def _build_response(
     changed = sorted(name for name, version in wanted.items() if subscription.sent_versions.get(name) != version)
     removed = sorted(gone)
     # A client that follows everything waits for an answer even if there is nothing.
-    if not changed and not removed and (subscription.last_response is not None or not subscription.follows_all):
+    if not changed and not removed and (subscription.last_response is not None or not subscription.is_wildcard):
         return None
     if kind in _FULL_STATE_KINDS and not is_delta:
         # The client drops what is missing here.

@@ -6,7 +6,7 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
-_CLIENT_SIDE_WRR_VERSIONS: Final[tuple[tuple[str, tuple[int, ...]], ...]] = (
+_MIN_VERSIONS_WITH_CLIENT_WRR: Final[tuple[tuple[str, tuple[int, ...]], ...]] = (
     # The version of C-core is another one than that of gRPC: this is the one of gRPC 1.56.
     ("gRPC C-core", (33,)),
     ("gRPC Go", (1, 56)),
@@ -46,7 +46,7 @@ def detect_dialect(user_agent: str, version: str) -> ClientDialect:
     numbers = tuple(map(int, found[0].split("."))) if found else ()
     return ClientDialect(
         supports_client_side_wrr=any(
-            user_agent.startswith(name) and numbers >= first for name, first in _CLIENT_SIDE_WRR_VERSIONS
+            user_agent.startswith(name) and numbers >= first for name, first in _MIN_VERSIONS_WITH_CLIENT_WRR
         ),
         is_envoy=user_agent == "envoy",
     )

@@ -11,14 +11,14 @@ from thespian.actors import ActorAddress, ActorSystem
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.core.process_id import ProcessId
-from quaestor_actors.daemon.launcher.admin_record import AdminRecord
+from quaestor_actors.daemon.launcher.admin_record import ActorSystemAdminPidRecord
 from quaestor_actors.daemon.root.root import RootSupervisor
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.transport import actor_system
 from quaestor_actors.transport.actor_system import ActorSystemConnection, format_address
 from quaestor_actors.util import system_calls
 
-EXIT_DEADLINE_S = 2.0
+KILL_WAIT_TIMEOUT_S = 2.0
 
 
 class ActorTree:
@@ -49,7 +49,7 @@ class ActorTree:
         return format_address(self._root_address)
 
     @property
-    def fds(self) -> tuple[int, ...]:
+    def process_pidfds(self) -> tuple[int, ...]:
         """The pidfds of the administrator and the root actor, which become readable when a process ends."""
         return tuple(each.pidfd for each in (self._admin_process, self._root_process) if each is not None)
 
@@ -61,11 +61,11 @@ class ActorTree:
             OperationError: the root actor has ended already.
         """
         self._root_address = self.connection.create_actor(RootSupervisor)
-        self._root_process = _watch_only_child(self._admin_process)
+        self._root_process = _watch_new_root_process(self._admin_process)
         for message in messages:
             self.connection.send(self._root_address, message)
 
-    def rewatch_root(self, pid: int) -> bool:
+    def watch_reported_root_pid(self, pid: int) -> bool:
         """Watch the pid that the root actor has reported as its own, and return whether that process is alive."""
         if self._root_process is not None and self._root_process.process.pid != pid:
             processes.forget(self._root_process)
@@ -73,7 +73,7 @@ class ActorTree:
         return self._root_process is not None
 
     def send(self, message: object) -> None:
-        """Send a message to the root actor. If the actor has ended, its descriptor in `fds` is readable."""
+        """Send a message to the root actor. If the actor has ended, its descriptor in `process_pidfds` is readable."""
         with contextlib.suppress(NotRunningError):
             self.connection.send(self._root_address, message)
 
@@ -86,7 +86,7 @@ class ActorTree:
         self.connection.start_admin_ping()
 
     @property
-    def awaits_admin(self) -> bool:
+    def is_admin_ping_pending(self) -> bool:
         """Whether the actor system's administrator has not yet accepted the last message to it."""
         return self.connection.is_admin_send_pending
 
@@ -108,7 +108,9 @@ class ActorTree:
         kill_and_wait(self._admin_process)
 
 
-def start_tree(record: AdminRecord, port: int, *, peers: tuple[str, ...], host: str, logs: Path) -> ActorTree:
+def start_tree(
+    record: ActorSystemAdminPidRecord, port: int, *, peers: tuple[str, ...], host: str, logs: Path
+) -> ActorTree:
     """Start an actor system, still without its root actor.
 
     Args:
@@ -126,10 +128,10 @@ def start_tree(record: AdminRecord, port: int, *, peers: tuple[str, ...], host: 
         system = actor_system.start_system(port, peers=peers, host=host)
     except OperationError:
         # The administrator may have started all the same, and too late.
-        if (late := record.dismiss_admin()) is not None and (watched := processes.watch(late)) is not None:
+        if (late := record.stop_expecting_admin()) is not None and (watched := processes.watch(late)) is not None:
             kill_and_wait(watched)
         raise
-    process = record.process
+    process = record.registered_admin
     admin_process = None if process is None else processes.watch(process)
     if admin_process is None:
         raise OperationError(f"the actor system ended while it was starting; its log is in {logs}")
@@ -140,11 +142,11 @@ def kill_and_wait(watched: WatchedProcess) -> None:
     """Kill a process that had its chance to end by itself, and wait until it has ended."""
     with contextlib.suppress(ProcessLookupError):
         system_calls.pidfd_send_signal(watched.pidfd, signal.SIGKILL)
-    processes.wait_for_exit(watched, timeout_s=EXIT_DEADLINE_S)
+    processes.wait_for_exit(watched, timeout_s=KILL_WAIT_TIMEOUT_S)
     processes.forget(watched)
 
 
-def _watch_only_child(admin_process: WatchedProcess) -> WatchedProcess:
+def _watch_new_root_process(admin_process: WatchedProcess) -> WatchedProcess:
     """Find and watch the process of the root actor, which the administrator has just created."""
     pid = admin_process.process.pid
     try:

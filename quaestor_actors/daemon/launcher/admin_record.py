@@ -22,12 +22,12 @@ from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.records.process_locks import ProcessLock, ProcessRole
 from quaestor_actors.core.process_id import ProcessId
 
-_EXPECTED_LAYOUT = struct.Struct("Q")
-_ADMIN_LAYOUT = struct.Struct("QQ")
-_NO_ADMIN = 0
+_EXPECTED_START_NUMBER_STRUCT = struct.Struct("Q")
+_ADMIN_PROCESS_ID_STRUCT = struct.Struct("QQ")
+_NO_ADMIN_EXPECTED = 0
 
 
-class AdminRecord:
+class ActorSystemAdminPidRecord:
     """A shared memory page in which the actor system's administrator process registers with the launcher.
 
     The launcher creates it before it forks administrators, which inherit it.
@@ -42,32 +42,34 @@ class AdminRecord:
         self._directory = directory
         self._process_lock: ProcessLock | None = None
         self._page = mmap.mmap(-1, mmap.PAGESIZE)
-        self._start_number = _NO_ADMIN
+        self._start_number = _NO_ADMIN_EXPECTED
 
     def expect_next_admin(self) -> None:
         """Reset the record for the administrator process that the launcher is about to start."""
         self._start_number += 1
-        _ADMIN_LAYOUT.pack_into(self._page, _EXPECTED_LAYOUT.size, 0, 0)
-        _EXPECTED_LAYOUT.pack_into(self._page, 0, self._start_number)
+        _ADMIN_PROCESS_ID_STRUCT.pack_into(self._page, _EXPECTED_START_NUMBER_STRUCT.size, 0, 0)
+        _EXPECTED_START_NUMBER_STRUCT.pack_into(self._page, 0, self._start_number)
 
-    def dismiss_admin(self) -> ProcessId | None:
+    def stop_expecting_admin(self) -> ProcessId | None:
         """Stop waiting for an administrator process, and return the one that has registered, if any.
 
         The caller must end that process.
         """
-        _EXPECTED_LAYOUT.pack_into(self._page, 0, _NO_ADMIN)
-        return self.process
+        _EXPECTED_START_NUMBER_STRUCT.pack_into(self._page, 0, _NO_ADMIN_EXPECTED)
+        return self.registered_admin
 
     @property
-    def process(self) -> ProcessId | None:
+    def registered_admin(self) -> ProcessId | None:
         """The administrator process that has registered since the last `expect_next_admin`, or None."""
-        pid, ticks = _ADMIN_LAYOUT.unpack_from(self._page, _EXPECTED_LAYOUT.size)
+        pid, ticks = _ADMIN_PROCESS_ID_STRUCT.unpack_from(self._page, _EXPECTED_START_NUMBER_STRUCT.size)
         return ProcessId(pid=pid, start_ticks=ticks) if pid else None
 
     def register_as_admin(self) -> bool:
         """Register this process as the administrator, and return whether the launcher still waits for it."""
-        _ADMIN_LAYOUT.pack_into(self._page, _EXPECTED_LAYOUT.size, os.getpid(), read_start_ticks(os.getpid()) or 0)
-        expected: int = _EXPECTED_LAYOUT.unpack_from(self._page, 0)[0]
+        _ADMIN_PROCESS_ID_STRUCT.pack_into(
+            self._page, _EXPECTED_START_NUMBER_STRUCT.size, os.getpid(), read_start_ticks(os.getpid()) or 0
+        )
+        expected: int = _EXPECTED_START_NUMBER_STRUCT.unpack_from(self._page, 0)[0]
         # The lock exists for as long as this process does.
         self._process_lock = ProcessLock(ProcessRole.ACTOR_SYSTEM, self._directory)
         return expected == self._start_number

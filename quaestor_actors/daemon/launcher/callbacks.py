@@ -21,7 +21,7 @@ class LauncherCallbacks:
     print_line: Callable[[str], None]
     """The function that prints one line of the launcher's log."""
     on_reload: Callable[[ClusterSpec, ChangePlan], None]
-    on_waiting: Callable[[float], None]
+    on_shutdown_wait: Callable[[float], None]
     """The function that is called periodically during shutdown with the seconds left until the timeout."""
     on_ready: Callable[[str], None] | None = None
     """The function that is called once with the status when the start is complete, or None if unneeded."""

@@ -15,10 +15,10 @@ from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, HistoryStore
 from quaestor_actors.core.changes import plan, scaling
-from quaestor_actors.core.changes.conflicts import list_ports
+from quaestor_actors.core.changes.conflicts import map_fixed_ports
 from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry
 from quaestor_actors.core.changes.planning import PlannedChange, RunningMember, plan_steps
-from quaestor_actors.core.changes.verdict import Canary, ChangeStep, ChangeVerdict, ConfigurationChange, StepKind
+from quaestor_actors.core.changes.verdict import Canary, ChangeStep, ChangeStepKind, ChangeVerdict, ConfigurationChange
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.core.secrets.secret_values import select_secrets
@@ -27,9 +27,9 @@ from quaestor_actors.core.states import ConfigurationOutcome
 from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.errors import OperationError
 
-LAUNCHED = "launched"
+LAUNCH_ORIGIN = "launched"
 
-ReadPreviousSpec = Callable[[Configuration], ClusterSpec | None]
+HistorySpecReader = Callable[[Configuration], ClusterSpec | None]
 """A function that loads a configuration from the history, or returns None if it is no longer usable."""
 
 
@@ -37,21 +37,21 @@ ReadPreviousSpec = Callable[[Configuration], ClusterSpec | None]
 class ChangeRequest:
     """Who requested a configuration change, and by what means."""
 
-    by: str
-    how: str
+    requested_by: str
+    origin_description: str
     canary: Canary | None = None
     is_rollback: bool = False
     """Whether the configuration comes from the history instead of the files."""
-    was_good: bool = False
+    has_passed_trial: bool = False
     """Whether the configuration passed a trial earlier, so that its one-off steps have completed."""
 
 
-def _find_set_aside_entry(past: ConfigurationHistory) -> HistoryEntry | None:
+def _find_reverted_files_entry(past: ConfigurationHistory) -> HistoryEntry | None:
     """Return the history entry of the configuration files, if it failed or an operator rolled it back."""
     latest = past.entries[-1]
-    if latest.set_aside is not None:
-        return past.find_entry(latest.set_aside)
-    return None if latest is past.in_force else latest
+    if latest.rolled_back_from_number is not None:
+        return past.find_entry(latest.rolled_back_from_number)
+    return None if latest is past.entry_in_force else latest
 
 
 def _plan_without_member_reports(
@@ -63,7 +63,7 @@ def _plan_without_member_reports(
     """
     if previous is None:
         return PlannedChange(plan=plan.ChangePlan())
-    ports = {} if unfinished is None else list_ports(unfinished.agents)
+    ports = {} if unfinished is None else map_fixed_ports(unfinished.agents)
     return plan_steps(previous, spec, {name: RunningMember(port=port) for name, port in ports.items()})
 
 
@@ -98,16 +98,16 @@ class ConfigurationTracker(EventSource):
         self._last_history_error = ""
         self._latest_entry: HistoryEntry | None = None
         """The history entry of the latest configuration, or None if the cluster has no configuration files."""
-        self._last_number_before_launch = 0
+        self._last_entry_number_before_launch = 0
         """The number of the last history entry that existed before this launcher started."""
         self._last_good_spec: ClusterSpec | None = None
         """The last good specification as its files define it, without manual scaling."""
         self._last_good_entry: HistoryEntry | None = None
-        self._set_aside_entry: HistoryEntry | None = None
+        self._reverted_files_entry: HistoryEntry | None = None
         """The history entry of the configuration files if it failed or was rolled back, or else None."""
         self.change: ConfigurationChange | None = None
         """The configuration change that is on trial, or None if the specification in force is good."""
-        self.difference_reason = ""
+        self.unapplied_files_reason = ""
         """The reason why the configuration files are not in force, or empty if they are."""
 
     @property
@@ -152,7 +152,7 @@ class ConfigurationTracker(EventSource):
             and (self._runtime_directory / kept_secrets.SECRETS_DIRECTORY_NAME).is_dir()
         )
         before = self._history.read().find_entry(good.former or 0) if good is not None and is_needed else None
-        entries = (good, before, self._set_aside_entry, previous)
+        entries = (good, before, self._reverted_files_entry, previous)
         needed = {each.configuration.secrets_digest for each in entries if each is not None}
         try:
             self._secret_files = kept_secrets.save_secrets(
@@ -163,7 +163,7 @@ class ConfigurationTracker(EventSource):
             return
         if self._persistent_directory is not None:
             try:
-                kept_secrets.copy_to_disk(self._secret_files, self._persistent_directory)
+                kept_secrets.copy_secrets_to_disk(self._secret_files, self._persistent_directory)
             except (OSError, OperationError) as error:
                 self._print_line(
                     f"the secrets cannot be kept over a reboot, after which those of the files count: {error}"
@@ -172,7 +172,7 @@ class ConfigurationTracker(EventSource):
     # The start of the launcher
 
     def choose_start_spec(
-        self, spec: ClusterSpec, read_previous: ReadPreviousSpec, *, has_members: Callable[[], bool]
+        self, spec: ClusterSpec, read_previous: HistorySpecReader, *, has_members: Callable[[], bool]
     ) -> ClusterSpec:
         """Return the specification to launch with, which is that of the files or the one last in force.
 
@@ -185,38 +185,40 @@ class ConfigurationTracker(EventSource):
             return spec
         if self._runtime_directory is not None and self._persistent_directory is not None:
             try:
-                kept_secrets.copy_from_disk(self._persistent_directory, self._runtime_directory)
+                kept_secrets.copy_secrets_from_disk(self._persistent_directory, self._runtime_directory)
             except (OSError, OperationError) as error:
                 self._print_line(f"the secrets from before the last boot cannot be used: {error}")
         past = self._read_history()
         for problem in past.unreadable_files:
             self._print_line(f"a part of the history cannot be read: {problem}")
-        latest, in_force = past.entries[-1] if past.entries else None, past.in_force
-        self._last_number_before_launch = 0 if latest is None else latest.number
+        latest, in_force = past.entries[-1] if past.entries else None, past.entry_in_force
+        self._last_entry_number_before_launch = 0 if latest is None else latest.number
         if latest is None or in_force is None:
             return self._start_first_configuration(spec)
         previous_entry = past.find_entry(in_force.former or 0)
         if in_force.configuration.is_equivalent_to(spec.origin):
             return self._resume_configuration(in_force, spec, read_previous, previous_entry)
-        self._set_aside_entry = _find_set_aside_entry(past)
-        if self._set_aside_entry is not None and self._set_aside_entry.configuration.is_equivalent_to(spec.origin):
+        self._reverted_files_entry = _find_reverted_files_entry(past)
+        if self._reverted_files_entry is not None and self._reverted_files_entry.configuration.is_equivalent_to(
+            spec.origin
+        ):
             if (previous := read_previous(in_force.configuration)) is not None:
                 self._resume_configuration(in_force, previous, read_previous, previous_entry)
                 self._latest_entry = latest
-                self._update_difference_reason(latest)
-                self._add_if_secrets_differ(in_force, previous)
-                if self.difference_reason:
-                    self._print_line(self.difference_reason)
+                self._update_unapplied_files_reason(latest)
+                self._add_entry_if_secrets_differ(in_force, previous)
+                if self.unapplied_files_reason:
+                    self._print_line(self.unapplied_files_reason)
                 return previous
             return self._start_first_configuration(spec)
         return self._start_with_changed_files(spec, past, in_force, read_previous, has_members=has_members)
 
-    def withdraw_launch(self) -> None:
+    def discard_launch_history_entry(self) -> None:
         """Remove the history entry that this launch has added, because the launcher exits before starting.
 
         `choose_start_spec` may have added such an entry.
         """
-        if self._latest_entry is not None and self._latest_entry.number > self._last_number_before_launch:
+        if self._latest_entry is not None and self._latest_entry.number > self._last_entry_number_before_launch:
             try:
                 self._history.remove_entry(self._latest_entry)
             except OSError as error:
@@ -225,11 +227,15 @@ class ConfigurationTracker(EventSource):
                 )
 
     def _start_first_configuration(self, spec: ClusterSpec) -> ClusterSpec:
-        self._add_entry(spec, ChangeRequest(by=find_user_name(), how=LAUNCHED), previous_configuration=None)
+        self._add_history_entry(
+            spec,
+            ChangeRequest(requested_by=find_user_name(), origin_description=LAUNCH_ORIGIN),
+            previous_configuration=None,
+        )
         return spec
 
     def _resume_configuration(
-        self, entry: HistoryEntry, spec: ClusterSpec, read_previous: ReadPreviousSpec, previous: HistoryEntry | None
+        self, entry: HistoryEntry, spec: ClusterSpec, read_previous: HistorySpecReader, previous: HistoryEntry | None
     ) -> ClusterSpec:
         """Resume the previous launcher's configuration, including its trial if that had not ended."""
         if spec.origin is not None and spec.origin.is_equivalent_to(entry.configuration):
@@ -242,7 +248,7 @@ class ConfigurationTracker(EventSource):
             self._last_good_entry = previous
             self._last_good_spec = None if previous is None else read_previous(previous.configuration)
             # Without steps, nothing would prove a configuration that was launched without a trial.
-            is_untried = entry.how == LAUNCHED and entry.steps == () and entry.result is ConfigurationOutcome.TRIAL
+            is_untried = entry.how == LAUNCH_ORIGIN and entry.steps == () and entry.result is ConfigurationOutcome.TRIAL
             self.change = ConfigurationChange(
                 number=entry.number,
                 previous_spec=None if is_untried else self._last_good_spec,
@@ -250,13 +256,13 @@ class ConfigurationTracker(EventSource):
                 steps=_plan_without_member_reports(self._last_good_spec, spec).steps
                 if entry.steps is None
                 else entry.steps,
-                failure=entry.reason if entry.result is ConfigurationOutcome.PAUSED else "",
+                failure_reason=entry.reason if entry.result is ConfigurationOutcome.PAUSED else "",
             )
-            self._update_difference_reason(entry)
+            self._update_unapplied_files_reason(entry)
         self._store_secrets(spec)
         return spec
 
-    def _add_if_secrets_differ(self, entry: HistoryEntry, spec: ClusterSpec) -> None:
+    def _add_entry_if_secrets_differ(self, entry: HistoryEntry, spec: ClusterSpec) -> None:
         """Add a history entry if an old configuration had to be loaded with the current secrets.
 
         That happens when its own secrets are gone.
@@ -265,13 +271,18 @@ class ConfigurationTracker(EventSource):
             return
         what = f"configuration {entry.number} with the current secrets, because its own are gone"
         self._print_line(f"starting {what}")
-        if self._set_aside_entry is not None and self._set_aside_entry.configuration.is_equivalent_to(spec.origin):
-            self._set_aside_entry = None
+        if self._reverted_files_entry is not None and self._reverted_files_entry.configuration.is_equivalent_to(
+            spec.origin
+        ):
+            self._reverted_files_entry = None
         trial = self.change or ConfigurationChange(number=entry.number, previous_spec=None)
         request = ChangeRequest(
-            by=find_user_name(), how=LAUNCHED, canary=trial.canary, is_rollback=self._set_aside_entry is not None
+            requested_by=find_user_name(),
+            origin_description=LAUNCH_ORIGIN,
+            canary=trial.canary,
+            is_rollback=self._reverted_files_entry is not None,
         )
-        self._add_entry(
+        self._add_history_entry(
             spec,
             request,
             previous_configuration=trial.previous_spec,
@@ -284,7 +295,7 @@ class ConfigurationTracker(EventSource):
         spec: ClusterSpec,
         past: ConfigurationHistory,
         in_force: HistoryEntry,
-        read_previous: ReadPreviousSpec,
+        read_previous: HistorySpecReader,
         *,
         has_members: Callable[[], bool],
     ) -> ClusterSpec:
@@ -296,27 +307,27 @@ class ConfigurationTracker(EventSource):
             previous = read_previous(in_force.configuration)
             if previous is not None and plan.build_plan(previous, spec).refusal is None:
                 self._resume_configuration(in_force, previous, read_previous, past.find_entry(in_force.former or 0))
-                self._add_if_secrets_differ(in_force, previous)
+                self._add_entry_if_secrets_differ(in_force, previous)
                 if spec.origin is not None and not self._is_in_force(spec.origin):
                     self.record_unapplied_files()
-                    self._print_line(self.difference_reason)
+                    self._print_line(self.unapplied_files_reason)
                 return previous
         is_trial = has_members()
-        best = past.last_good or (in_force if is_trial else None)
+        best = past.last_good_entry or (in_force if is_trial else None)
         good = None if best is None else read_previous(best.configuration)
         # Even without a trial, the last good configuration stays the rollback target until this one has proven itself.
         if best is not None and good is not None and (is_trial or plan.build_plan(spec, good).refusal is None):
-            self._last_good_spec, self._last_good_entry = good, self._accept_as_good(best)
+            self._last_good_spec, self._last_good_entry = good, self._mark_entry_as_good(best)
         previous = self._last_good_spec if is_trial else None
         unfinished = read_previous(in_force.configuration) if previous is not None and in_force is not best else None
         planned = _plan_without_member_reports(previous, spec, unfinished)
-        request = ChangeRequest(by=find_user_name(), how=LAUNCHED)
-        self._add_entry(
+        request = ChangeRequest(requested_by=find_user_name(), origin_description=LAUNCH_ORIGIN)
+        self._add_history_entry(
             spec, request, previous_configuration=previous, actions=_describe_actions(planned), steps=planned.steps
         )
         return spec
 
-    def read_recent_specs(self, read_previous: ReadPreviousSpec) -> Iterator[ClusterSpec]:
+    def read_recent_specs(self, read_previous: HistorySpecReader) -> Iterator[ClusterSpec]:
         """Yield the recent specifications from the history whose members may still need to be stopped.
 
         The last commit or rollback had to stop those members.
@@ -327,7 +338,7 @@ class ConfigurationTracker(EventSource):
             if entry.number in numbers and (spec := read_previous(entry.configuration)) is not None:
                 yield spec
 
-    def _accept_as_good(self, entry: HistoryEntry) -> HistoryEntry:
+    def _mark_entry_as_good(self, entry: HistoryEntry) -> HistoryEntry:
         """Mark a history entry as good although it has not passed a trial, and return it.
 
         If none was proven yet, the one in force is the best there is.
@@ -346,7 +357,7 @@ class ConfigurationTracker(EventSource):
         Number 0 means the last good entry before the one in force.
         """
         past = self._read_history()
-        return past.find_entry(number) if number else past.previous_good
+        return past.find_entry(number) if number else past.previous_good_entry
 
     def must_wait_for_operator(self, spec: ClusterSpec, *, is_requested: bool) -> bool:
         """Return whether changed configuration files have to wait until an operator applies them.
@@ -358,12 +369,14 @@ class ConfigurationTracker(EventSource):
         if is_requested or self._latest_entry is None or spec.origin is None:
             return False
         failed = (
-            self._latest_entry if self._latest_entry.result is ConfigurationOutcome.PAUSED else self._set_aside_entry
+            self._latest_entry
+            if self._latest_entry.result is ConfigurationOutcome.PAUSED
+            else self._reverted_files_entry
         )
         if failed is not None and failed.configuration.is_equivalent_to(spec.origin):
             # Only comments have changed.
             return True
-        if spec.apply_changes is ApplyChanges.AUTOMATIC or spec.origin.adds_missing_env_file_to(
+        if spec.apply_changes is ApplyChanges.AUTOMATIC or spec.origin.differs_only_by_new_env_file(
             self._latest_entry.configuration
         ):
             return False
@@ -384,7 +397,7 @@ class ConfigurationTracker(EventSource):
         if in_force is None or not in_force.configuration.is_equivalent_to(origin):
             return False
         if not is_previous:
-            self._latest_entry, self._set_aside_entry, self.difference_reason = in_force, None, ""
+            self._latest_entry, self._reverted_files_entry, self.unapplied_files_reason = in_force, None, ""
         return True
 
     def choose_rollback_target(self, *, is_any_serving: bool) -> ConfigurationChange | None:
@@ -428,15 +441,15 @@ class ConfigurationTracker(EventSource):
         if current is not None and current.previous_spec is None and self._latest_entry is not None:
             self._last_good_spec, self._last_good_entry = (
                 scaling.undo_scaling(running),
-                self._accept_as_good(self._latest_entry),
+                self._mark_entry_as_good(self._latest_entry),
             )
         previous = running if current is None or current.previous_spec is None else current.previous_spec
-        self._add_entry(
+        self._add_history_entry(
             spec, request, previous_configuration=previous, actions=_describe_actions(planned), steps=planned.steps
         )
         return True
 
-    def _add_entry(
+    def _add_history_entry(
         self,
         spec: ClusterSpec,
         request: ChangeRequest,
@@ -447,15 +460,15 @@ class ConfigurationTracker(EventSource):
     ) -> None:
         if spec.origin is None:
             return
-        previous, before = self._latest_entry, self._set_aside_entry or self._latest_entry
+        previous, before = self._latest_entry, self._reverted_files_entry or self._latest_entry
         is_set_aside = (
             request.is_rollback and before is not None and not before.configuration.is_equivalent_to(spec.origin)
         )
         aside = before if is_set_aside else None
         self._latest_entry = self._history.add_entry(
             spec.origin,
-            by=request.by,
-            how=request.how,
+            by=request.requested_by,
+            how=request.origin_description,
             actions=actions,
             canary=request.canary,
             set_aside=None if aside is None else aside.number,
@@ -466,8 +479,8 @@ class ConfigurationTracker(EventSource):
         self.change = ConfigurationChange(
             number=self._latest_entry.number, previous_spec=previous_configuration, canary=request.canary, steps=steps
         )
-        self._set_aside_entry = aside
-        self._update_difference_reason(self._latest_entry)
+        self._reverted_files_entry = aside
+        self._update_unapplied_files_reason(self._latest_entry)
 
     def apply_verdict(self, verdict: ChangeVerdict, running: ClusterSpec) -> ClusterSpec | None:
         """Apply a trial's verdict, and return the specification to roll back to, or None for no rollback.
@@ -478,7 +491,7 @@ class ConfigurationTracker(EventSource):
         """
         if self.change is None or self._latest_entry is None or verdict.number != self.change.number:
             return None
-        if self.change.failure or (not verdict.error and verdict.is_canary != (self.change.canary is not None)):
+        if self.change.failure_reason or (not verdict.error and verdict.is_canary != (self.change.canary is not None)):
             # An operator's decision has overtaken the verdict.
             return None
         if verdict.is_canary and not verdict.error:
@@ -492,11 +505,11 @@ class ConfigurationTracker(EventSource):
         can_be_paused = not any(step.released for step in self.change.steps)
         if (running.failed_change is FailedChange.PAUSE and can_be_paused) or self.change.previous_spec is None:
             # The change stays: without it, all members would take on the new configuration.
-            self.change = replace(self.change, failure=verdict.error)
+            self.change = replace(self.change, failure_reason=verdict.error)
             self._latest_entry = self._history.record_result(
                 self._latest_entry, ConfigurationOutcome.PAUSED, verdict.error
             )
-            self._update_difference_reason(self._latest_entry)
+            self._update_unapplied_files_reason(self._latest_entry)
             return None
         return self._roll_back(ConfigurationOutcome.ROLLED_BACK, verdict.error)
 
@@ -509,7 +522,7 @@ class ConfigurationTracker(EventSource):
 
     def promote(self, by: str) -> None:
         """Promote the canary configuration, so that all members get it."""
-        if self.change is not None and self._latest_entry is not None and not self.change.failure:
+        if self.change is not None and self._latest_entry is not None and not self.change.failure_reason:
             self.change = replace(self.change, canary=None)
             self._latest_entry = self._history.record_canary(
                 replace(self._latest_entry, reason=f"promoted by {by}"), None
@@ -520,16 +533,16 @@ class ConfigurationTracker(EventSource):
         """Record that the configuration files have changed and are waiting for an operator to apply them."""
         if (entry := self._entry_in_force or self._latest_entry) is not None:
             stays = ", which stays in force" if entry.result is ConfigurationOutcome.GOOD or self.change is None else ""
-            self.difference_reason = f"the files have changed since configuration {entry.number}{stays}"
+            self.unapplied_files_reason = f"the files have changed since configuration {entry.number}{stays}"
 
     def _roll_back(self, result: ConfigurationOutcome, reason: str) -> ClusterSpec | None:
         scaled = None if self.change is None else self.change.previous_spec
         self._end_change(result, reason)
         if self._latest_entry is not None:
-            self._set_aside_entry = self._set_aside_entry or self._latest_entry
-            self._update_difference_reason(self._latest_entry)
+            self._reverted_files_entry = self._reverted_files_entry or self._latest_entry
+            self._update_unapplied_files_reason(self._latest_entry)
         if self._last_good_spec is not None and self._last_good_entry is not None:
-            self._add_if_secrets_differ(self._last_good_entry, self._last_good_spec)
+            self._add_entry_if_secrets_differ(self._last_good_entry, self._last_good_spec)
         return scaled or self._last_good_spec
 
     def _end_change(self, result: ConfigurationOutcome, reason: str = "") -> None:
@@ -538,35 +551,36 @@ class ConfigurationTracker(EventSource):
             self._latest_entry = self._history.record_result(self._latest_entry, result, reason)
             self._report_history_error()
 
-    def _update_difference_reason(self, entry: HistoryEntry) -> None:
+    def _update_unapplied_files_reason(self, entry: HistoryEntry) -> None:
         """Update the reason why the configuration files are not in force, from a history entry's outcome."""
         good = f", and {self._last_good_entry.number} is in force again" if self._last_good_entry is not None else ""
-        ran = [name for step in entry.steps or () if step.kind is StepKind.RUN for name in step.agents]
+        ran = [name for step in entry.steps or () if step.kind is ChangeStepKind.RUN for name in step.agents]
         stays = f"; going back does not undo what {format_member_list(ran)} may have done" if ran else ""
         match entry.result:
             case ConfigurationOutcome.ROLLED_BACK:
-                self.difference_reason = f"configuration {entry.number} failed{good}: {entry.reason}{stays}"
+                self.unapplied_files_reason = f"configuration {entry.number} failed{good}: {entry.reason}{stays}"
             case ConfigurationOutcome.ABORTED:
-                self.difference_reason = f"configuration {entry.number} was {entry.reason}{good}{stays}"
+                self.unapplied_files_reason = f"configuration {entry.number} was {entry.reason}{good}{stays}"
             case ConfigurationOutcome.PAUSED:
-                self.difference_reason = f"configuration {entry.number} failed, and waits for you: {entry.reason}"
+                self.unapplied_files_reason = f"configuration {entry.number} failed, and waits for you: {entry.reason}"
             case _ if (
-                self._set_aside_entry is not None and self._set_aside_entry.result is ConfigurationOutcome.ROLLED_BACK
+                self._reverted_files_entry is not None
+                and self._reverted_files_entry.result is ConfigurationOutcome.ROLLED_BACK
             ):
-                self.difference_reason = (
-                    f"the files still have configuration {self._set_aside_entry.number}, which failed"
+                self.unapplied_files_reason = (
+                    f"the files still have configuration {self._reverted_files_entry.number}, which failed"
                 )
-            case _ if self._set_aside_entry is not None:
-                back = f"{self._set_aside_entry.number}, but {entry.by} has gone back to an earlier one"
-                self.difference_reason = f"the files still have configuration {back}"
+            case _ if self._reverted_files_entry is not None:
+                back = f"{self._reverted_files_entry.number}, but {entry.by} has gone back to an earlier one"
+                self.unapplied_files_reason = f"the files still have configuration {back}"
             case _:
-                self.difference_reason = ""
+                self.unapplied_files_reason = ""
 
     def tick(self) -> None:
         """Retry writing unsaved history entries, and restore secret files that were removed."""
         # The launcher reports a runtime directory that cannot be written.
         with suppress(OSError, OperationError):
-            kept_secrets.write_missing_files(self._secret_files)
+            kept_secrets.rewrite_missing_secret_files(self._secret_files)
         self._history.write_pending_entries()
         self._report_history_error()
 
@@ -590,5 +604,5 @@ class ConfigurationTracker(EventSource):
             how=self._latest_entry.how,
             former=None if self._last_good_entry is None else self._last_good_entry.number,
             canary="" if canary is None else str(canary),
-            differs=self.difference_reason,
+            differs=self.unapplied_files_reason,
         )

@@ -22,17 +22,17 @@ LISTEN_BACKLOG = 64
 
 Further commands run in their own processes.
 """
-_CREDENTIALS = struct.Struct("3i")
+_PEER_CREDENTIALS_STRUCT = struct.Struct("3i")
 """The layout of the `SO_PEERCRED` result, which holds a socket peer's pid, uid and gid; see unix(7)."""
 
-ServeCommands = Callable[[socket.socket, socket.socket], None]
+CommandServerFunction = Callable[[socket.socket, socket.socket], None]
 """A function that serves CLI commands from a first connection and a listening socket until it is idle."""
 
 
 class CommandSocket(EventSource):
     """The control socket on which a launcher accepts commands, in its cluster's runtime directory."""
 
-    def __init__(self, path: Path | None = None, serve: ServeCommands | None = None) -> None:
+    def __init__(self, path: Path | None = None, serve: CommandServerFunction | None = None) -> None:
         """Store the path; the socket is not opened yet.
 
         Args:
@@ -42,9 +42,9 @@ class CommandSocket(EventSource):
         self._path = path
         self._serve = serve
         self._listener: socket.socket | None = None
-        self._file_id: tuple[int, int] | None = None
+        self._socket_file_id: tuple[int, int] | None = None
         """The device and inode numbers of the socket's file, to detect that it was removed or replaced."""
-        self._pidfd: int | None = None
+        self._command_server_pidfd: int | None = None
         """The pidfd of the forked process that runs commands.
 
         While it lives, that process accepts the connections.
@@ -53,8 +53,8 @@ class CommandSocket(EventSource):
     @property
     def fds(self) -> tuple[int, ...]:
         """The descriptors that become readable when a command arrives, or the forked command process ends."""
-        if self._pidfd is not None:
-            return (self._pidfd,)
+        if self._command_server_pidfd is not None:
+            return (self._command_server_pidfd,)
         return () if self._listener is None else (self._listener.fileno(),)
 
     def ensure_listening(self) -> None:
@@ -62,7 +62,7 @@ class CommandSocket(EventSource):
 
         If that is impossible, each command runs in its own process.
         """
-        if self._path is None or (self._listener is not None and _read_file_id(self._path) == self._file_id):
+        if self._path is None or (self._listener is not None and _read_file_id(self._path) == self._socket_file_id):
             return
         self.close()
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -80,7 +80,7 @@ class CommandSocket(EventSource):
         except OSError:
             listener.close()
             return
-        self._listener, self._file_id = listener, _read_file_id(self._path)
+        self._listener, self._socket_file_id = listener, _read_file_id(self._path)
 
     def tick(self) -> None:
         """Open the socket again if it is missing."""
@@ -88,17 +88,19 @@ class CommandSocket(EventSource):
 
     def handle_readable(self, ready: Iterable[int]) -> None:
         """Fork a process for an incoming command, or record that the forked process has ended."""
-        if self._pidfd is not None:
-            if self._pidfd in ready:
-                os.close(self._pidfd)
-                self._pidfd = None
+        if self._command_server_pidfd is not None:
+            if self._command_server_pidfd in ready:
+                os.close(self._command_server_pidfd)
+                self._command_server_pidfd = None
         elif self._listener is not None and self._listener.fileno() in ready:
             # The process gets this connection, so each fork needs a command.
             with contextlib.suppress(OSError):
                 connection, _ = self._listener.accept()
                 with connection:
                     if is_from_same_user(connection):
-                        self._pidfd = system_calls.pidfd_open(self._fork_command_server(self._listener, connection))
+                        self._command_server_pidfd = system_calls.pidfd_open(
+                            self._fork_command_server(self._listener, connection)
+                        )
 
     def _fork_command_server(self, listener: socket.socket, connection: socket.socket) -> int:
         pid = os.fork()
@@ -115,7 +117,7 @@ class CommandSocket(EventSource):
         """Accept no more commands. Running commands continue."""
         if self._path is None or self._listener is None:
             return
-        if _read_file_id(self._path) == self._file_id:
+        if _read_file_id(self._path) == self._socket_file_id:
             self._path.unlink(missing_ok=True)
         self._listener.close()
         self._listener = None
@@ -123,7 +125,9 @@ class CommandSocket(EventSource):
 
 def is_from_same_user(connection: socket.socket) -> bool:
     """Return whether a connection comes from a process of this user."""
-    _, user, _ = _CREDENTIALS.unpack(connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))
+    _, user, _ = _PEER_CREDENTIALS_STRUCT.unpack(
+        connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS_STRUCT.size)
+    )
     return bool(user == os.geteuid())
 
 

@@ -15,11 +15,11 @@ from quaestor_actors.core.changes import unfinished_files
 from quaestor_actors.core.changes.plan import has_no_new_missing_prerequisite
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.daemon.launcher.listening_ports import check_new_ports
+from quaestor_actors.daemon.launcher.listening_ports import check_new_balancer_ports
 from quaestor_actors.errors import ConfigError, ConflictError, OperationError
 
 FILE_POLL_INTERVAL_S = 1.0
-READ_DEADLINE_S = 30.0
+CONFIG_READ_TIMEOUT_S = 30.0
 """The seconds after which a read of the configuration is given up.
 
 A read takes under a second, but hangs on a pipe or an unresponsive file system.
@@ -122,19 +122,19 @@ class ConfigurationWatcher:
         self._next_poll_at = time.monotonic() + FILE_POLL_INTERVAL_S if source else None
         self._pending_read: _PendingRead | None = None
         self._postponed_read: _PostponedRead | None = None
-        self._removed_at: dict[str, float] = {}
+        self._missing_since_by_file: dict[str, float] = {}
         """The time at which each configuration file was first found missing, in monotonic seconds."""
         self.refusal = source.refusal if source else ""
         """The reason why the cluster does not use its current configuration files, or empty if it does."""
         if self.refusal:
             # Its cause may pass without a further change of the files, as that of an open file does.
-            self._files.count_as_changed()
+            self._files.mark_files_changed()
 
     @property
     def wake_at(self) -> float | None:
         """The monotonic time of the next file poll or read timeout, or None if there is neither.
 
-        Call `has_changed` and `is_read_finished` at that time.
+        Call `have_files_changed` and `is_read_finished` at that time.
         """
         times = (self._next_poll_at, self._pending_read.give_up_at if self._pending_read else None)
         return min((at for at in times if at is not None), default=None)
@@ -145,7 +145,7 @@ class ConfigurationWatcher:
         return (self._pending_read.pending_spec.fileno(),) if self._pending_read else ()
 
     @property
-    def leading_file(self) -> str | None:
+    def main_config_file(self) -> str | None:
         """The absolute path of the first configuration file, or None if there are no files.
 
         Symbolic links in it are not resolved.
@@ -157,7 +157,7 @@ class ConfigurationWatcher:
         self._patterns_in_force = patterns
         self._files.watch_patterns(patterns, read_at_ns=self._read_at_ns)
 
-    def has_changed(self) -> bool:
+    def have_files_changed(self) -> bool:
         """Poll the configuration files if a poll is due, and return whether they have changed.
 
         This also restarts a postponed read when its time has come.
@@ -175,14 +175,14 @@ class ConfigurationWatcher:
             self.begin_read(postponed.pending_read.why, is_requested=postponed.pending_read.is_requested)
         return False
 
-    def read_previous(self, configuration: Configuration) -> ClusterSpec | None:
+    def read_spec_from_history(self, configuration: Configuration) -> ClusterSpec | None:
         """Read a configuration from the history, blocking, and return its specification.
 
         If it cannot be used, tell the user and return None.
         """
         watch = ConfigurationWatcher(self._source, lambda _: None)
         if watch.begin_read("", configuration):
-            select.select(watch.fds, [], [], READ_DEADLINE_S)
+            select.select(watch.fds, [], [], CONFIG_READ_TIMEOUT_S)
         if (spec := watch.finish_read(None)) is None:
             self._print_line(f"a configuration of the history cannot be used any more:\n{watch.refusal}")
         return spec
@@ -205,7 +205,7 @@ class ConfigurationWatcher:
         except OperationError as error:
             self._report_refusal(why, error)
             return False
-        give_up_at = time.monotonic() + READ_DEADLINE_S
+        give_up_at = time.monotonic() + CONFIG_READ_TIMEOUT_S
         self._pending_read = _PendingRead(
             pending_spec=pending,
             why=why,
@@ -223,7 +223,7 @@ class ConfigurationWatcher:
         Otherwise the watch reports the same change later, and a second reading undoes what was scaled by hand since.
         """
         self.cancel()
-        self._files.forget_changes()
+        self._files.reset_baseline()
         self._read_at_ns = time.time_ns()
 
     def is_read_finished(self) -> bool:
@@ -245,11 +245,11 @@ class ConfigurationWatcher:
         why = self._pending_read.why
         if not _select_readable(self.fds):
             self.cancel()
-            self.refusal = f"could not be read within {READ_DEADLINE_S:g} s"
+            self.refusal = f"could not be read within {CONFIG_READ_TIMEOUT_S:g} s"
             self._print_line(f"{why}, and {self.refusal}; everything continues as before")
             return None
         reading, self._pending_read = self._pending_read, None
-        spec, why = self._collect_result(reading, running)
+        spec, why = self._collect_read_result(reading, running)
         if spec is None:
             return None
         if running is not None and spec.name != running.name:
@@ -260,7 +260,7 @@ class ConfigurationWatcher:
             return None
         if running is not None:
             try:
-                check_new_ports(running, spec)
+                check_new_balancer_ports(running, spec)
             except (ConflictError, OperationError) as error:
                 self._report_refusal(why, error)
                 return None
@@ -269,7 +269,9 @@ class ConfigurationWatcher:
             self._print_line(why)
         return spec
 
-    def _collect_result(self, reading: _PendingRead, running: ClusterSpec | None) -> tuple[ClusterSpec | None, str]:
+    def _collect_read_result(
+        self, reading: _PendingRead, running: ClusterSpec | None
+    ) -> tuple[ClusterSpec | None, str]:
         """Return the specification that was read, and the log line that announces it.
 
         The specification is None if the files are unfinished or wrong.
@@ -277,7 +279,7 @@ class ConfigurationWatcher:
         try:
             spec = reading.pending_spec.wait_for_result()
         except ConfigError as error:
-            if self._postpone_if_unfinished(reading, error.read, error.spec, running):
+            if self._postpone_if_being_edited(reading, error.read, error.spec, running):
                 return None, ""
             if error.spec is None or not (running is None or has_no_new_missing_prerequisite(running, error.spec)):
                 self._report_refusal(reading.why, error)
@@ -287,9 +289,9 @@ class ConfigurationWatcher:
         except OperationError as error:
             self._report_refusal(reading.why, error)
             return None, ""
-        return None if self._postpone_if_unfinished(reading, spec.origin, spec, running) else spec, reading.why
+        return None if self._postpone_if_being_edited(reading, spec.origin, spec, running) else spec, reading.why
 
-    def _postpone_if_unfinished(
+    def _postpone_if_being_edited(
         self, reading: _PendingRead, read: Configuration | None, spec: ClusterSpec | None, running: ClusterSpec | None
     ) -> bool:
         """Postpone the read if the configuration files are still being edited, and return whether they are.
@@ -307,7 +309,7 @@ class ConfigurationWatcher:
         # The remedy may be a change of a file that only the refused configuration names.
         self._files.watch_patterns((*self._patterns_in_force, *read.watched), read_at_ns=self._read_at_ns)
         self._source.writers.watch_files(
-            (*map(str, self._source.files), *read.contents, *read.watched, *self._patterns_in_force)
+            (*map(str, self._source.files), *read.contents_with_env_files, *read.watched, *self._patterns_in_force)
         )
         emptied: str | None = None
         removed: tuple[str, ...] = ()
@@ -315,14 +317,16 @@ class ConfigurationWatcher:
             emptied = unfinished_files.find_emptied_file(running.origin, read)
             removed = unfinished_files.find_removed_files(running.origin, read, has_balancer=spec.balancer is not None)
         now = time.monotonic()
-        self._removed_at = {file: self._removed_at.get(file, now) for file in removed}
-        last = max(self._removed_at, key=self._removed_at.__getitem__, default=None)
-        if (file := self._source.writers.find_file_being_written(read.contents)) is not None:
+        self._missing_since_by_file = {file: self._missing_since_by_file.get(file, now) for file in removed}
+        last = max(self._missing_since_by_file, key=self._missing_since_by_file.__getitem__, default=None)
+        if (file := self._source.writers.find_file_being_written(read.contents_with_env_files)) is not None:
             self.refusal = unfinished_files.describe_open_file(file)
             self._postponed_read = _PostponedRead(pending_read=reading, open_file=file)
         elif emptied is not None:
             self.refusal = unfinished_files.describe_emptied_file(emptied)
-        elif last is not None and now < (until := self._removed_at[last] + unfinished_files.REMOVAL_WAIT_S):
+        elif last is not None and now < (
+            until := self._missing_since_by_file[last] + unfinished_files.FILE_REMOVAL_GRACE_S
+        ):
             self.refusal = unfinished_files.describe_removed_file(last)
             self._postponed_read = _PostponedRead(pending_read=reading, until=until)
         else:

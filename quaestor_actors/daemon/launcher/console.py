@@ -19,21 +19,21 @@ from typing import TextIO
 from quaestor_actors.core.states import (
     ActorState,
     AgentPhase,
-    HostPresence,
+    HostConnectionState,
     LocationEventState,
     MemberState,
     StoreConnectionState,
 )
 
 LOG_FORMAT_VARIABLE = "QUAESTOR_LOG_FORMAT"
-LOGGER = "quaestor"
+LOGGER_NAME = "quaestor"
 
-SUBJECT_WIDTH = 12
-STATE_WIDTH = 12
+SUBJECT_COLUMN_WIDTH = 12
+STATE_COLUMN_WIDTH = 12
 
 _ERROR_STATES = frozenset({MemberState.FAILED, AgentPhase.GAVE_UP, ActorState.CRASHED})
 _WARNING_STATES = frozenset(
-    {MemberState.BACKING_OFF, MemberState.DEGRADED, StoreConnectionState.FALLBACK, HostPresence.LOST}
+    {MemberState.BACKING_OFF, MemberState.DEGRADED, StoreConnectionState.FALLBACK, HostConnectionState.LOST}
     | {LocationEventState.REJECTED, LocationEventState.WITHHELD}
 )
 """The states that are logged as warnings."""
@@ -57,7 +57,7 @@ class ConsoleLine:
     text: str
     level: int | None = None
     """The log level of the line, or None to derive it from the state."""
-    facts: Mapping[str, object] = field(default_factory=dict)
+    json_fields: Mapping[str, object] = field(default_factory=dict)
     """The additional fields that appear only in JSON output."""
 
 
@@ -82,8 +82,8 @@ class TextConsole:
 
     def __call__(self, line: ConsoleLine) -> None:
         """Print a line."""
-        state = f"{line.state.replace('_', ' '):{STATE_WIDTH}} " if line.state else ""
-        subject = f"{time.strftime('%H:%M:%S')} {line.subject:{SUBJECT_WIDTH}} " if line.subject else ""
+        state = f"{line.state.replace('_', ' '):{STATE_COLUMN_WIDTH}} " if line.state else ""
+        subject = f"{time.strftime('%H:%M:%S')} {line.subject:{SUBJECT_COLUMN_WIDTH}} " if line.subject else ""
         with contextlib.suppress(OSError):
             print(f"{subject}{state}{line.text}", file=self._stream, flush=True)
 
@@ -97,7 +97,12 @@ def create_json_console(stream: TextIO) -> Console:
         message = ": ".join(part for part in parts if part)
         known = {"state": line.state} if line.state else {}
         _write_json_line(
-            stream, at=time.time(), level=level, logger=LOGGER, message=message, facts={**line.facts, **known}
+            stream,
+            at=time.time(),
+            level=level,
+            logger=LOGGER_NAME,
+            message=message,
+            facts={**line.json_fields, **known},
         )
 
     return print_json
@@ -154,7 +159,7 @@ def _write_exception(
 ) -> None:
     facts = {"traceback": "".join(traceback.format_exception(kind, error, trace))}
     message = f"{kind.__name__}: {error}"
-    _write_json_line(stream, at=time.time(), level=logging.CRITICAL, logger=LOGGER, message=message, facts=facts)
+    _write_json_line(stream, at=time.time(), level=logging.CRITICAL, logger=LOGGER_NAME, message=message, facts=facts)
 
 
 def _choose_log_level(line: ConsoleLine) -> int:

@@ -11,18 +11,18 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, assert_never
 
 from quaestor_actors.actors.messages.configuration import (
-    ConfigurationAnswered,
     ConfigurationReply,
-    ConfigurationWanted,
+    ForwardConfigurationReply,
+    ForwardConfigurationRequest,
 )
 from quaestor_actors.actors.messages.launcher import (
     AgentScaled,
-    ChangeJudged,
     ConfigurationAction,
     ReloadRequested,
     ReloadSpec,
-    ShowConfiguration,
     TreeChanged,
+    TrialVerdictReached,
+    UpdateConfigurationView,
 )
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.adapters.machine.user_name import find_owner_name, find_user_name
@@ -38,7 +38,7 @@ from quaestor_actors.core.states import AgentPhase, ConfigurationOutcome
 from quaestor_actors.daemon.launcher.changes import ChangeRequest, ConfigurationTracker
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource, ConfigurationWatcher
 from quaestor_actors.daemon.launcher.event_source import EventSource
-from quaestor_actors.daemon.launcher.requested_changes import RequestedChanges
+from quaestor_actors.daemon.launcher.requested_changes import ConfigurationRequestReader
 from quaestor_actors.daemon.root.running_members import describe_members
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import ports as machine_ports
@@ -58,21 +58,24 @@ class DeployCallbacks:
     send_to_root: Callable[[object], None]
     """The function that sends a message to the root, if there is one."""
     print_line: Callable[[str], None]
-    prepare_spec: Callable[[], None]
+    prepare_host_for_spec: Callable[[], None]
     """The function that prepares the host for a changed specification, before the root gets it."""
     record_refusal: Callable[[str], None]
     """The function that records why the configuration files cannot be used, or an empty text if they can."""
     on_reload_begun: Callable[[], None]
     """The function that is called when a reload of the configuration begins.
 
-    `SpecReloaded`, or `on_unchanged`, ends the reload.
+    `SpecReloaded`, or `on_reload_without_change`, ends the reload.
     """
-    on_unchanged: Callable[[], None]
+    on_reload_without_change: Callable[[], None]
 
 
 def _build_rollback_request(entry: HistoryEntry, by: str) -> ChangeRequest:
     return ChangeRequest(
-        by=by, how=f"rollback to {entry.number}", is_rollback=True, was_good=entry.result is ConfigurationOutcome.GOOD
+        requested_by=by,
+        origin_description=f"rollback to {entry.number}",
+        is_rollback=True,
+        has_passed_trial=entry.result is ConfigurationOutcome.GOOD,
     )
 
 
@@ -99,11 +102,11 @@ class DeployManager(EventSource):
         self.removed_agents: tuple[AgentSpec, ...] = ()
         """The agents that are no longer configured."""
         self.changes = changes
-        self.files = ConfigurationWatcher(source, callbacks.print_line)
-        self._requested_changes = RequestedChanges(source, callbacks.print_line)
+        self.config_watcher = ConfigurationWatcher(source, callbacks.print_line)
+        self._requested_changes = ConfigurationRequestReader(source, callbacks.print_line)
         self._callbacks = callbacks
         self._ports = ports
-        self._change_request = ChangeRequest(by=find_user_name(), how=FILES_SAVED_ORIGIN)
+        self._change_request = ChangeRequest(requested_by=find_user_name(), origin_description=FILES_SAVED_ORIGIN)
         """Who requested the configuration that is currently being read, and by what means."""
         self._members: dict[str, MemberView] = {}
         self._completed_agents: set[str] = set()
@@ -114,12 +117,12 @@ class DeployManager(EventSource):
     @property
     def fds(self) -> tuple[int, ...]:
         """The descriptors that become readable when a background read of a configuration has finished."""
-        return (*self.files.fds, *self._requested_changes.fds)
+        return (*self.config_watcher.fds, *self._requested_changes.fds)
 
     @property
     def wake_at(self) -> float | None:
         """The monotonic time at which the configuration files are next polled, or their read times out."""
-        return self.files.wake_at
+        return self.config_watcher.wake_at
 
     def handle_readable(self, _ready: Collection[int]) -> None:
         """Apply the configurations whose background reads have finished."""
@@ -128,7 +131,7 @@ class DeployManager(EventSource):
     def tick(self) -> None:
         """Cancel reads that have timed out, and start reading the configuration files if they have changed."""
         self.apply_finished_reads()
-        self._check_files()
+        self._check_config_files()
 
     def close(self) -> None:
         """Cancel all background reads of configurations."""
@@ -140,16 +143,16 @@ class DeployManager(EventSource):
         `running_agents` are the agents of members that run already.
         """
         self.spec = self.changes.choose_start_spec(
-            self.spec, self.files.read_previous, has_members=lambda: bool(running_agents)
+            self.spec, self.config_watcher.read_spec_from_history, has_members=lambda: bool(running_agents)
         )
         self.running_spec = interim.build_interim_spec(self.spec, self.changes.change)
         # The last launcher may have been killed between a verdict and the stops that follow from it.
         if unknown := set(running_agents) - {agent.agent_type for agent in self.running_spec.agents}:
-            for other in self.changes.read_recent_specs(self.files.read_previous):
+            for other in self.changes.read_recent_specs(self.config_watcher.read_spec_from_history):
                 removed_agents = plan.list_removed_agents(other, self.running_spec, self.removed_agents)
                 self.removed_agents = tuple(agent for agent in removed_agents if agent.agent_type in unknown)
 
-    def edit_specs(self, transform: Callable[[ClusterSpec], ClusterSpec]) -> None:
+    def transform_specs(self, transform: Callable[[ClusterSpec], ClusterSpec]) -> None:
         """Apply a transformation, such as scaling, to the current specification and to the rollback target.
 
         This repeats what the root has done, or prepares them for the next root.
@@ -164,7 +167,7 @@ class DeployManager(EventSource):
     def stop(self) -> None:
         """Cancel all reads of configurations, and refuse to start new ones."""
         self._is_stopping = True
-        self.files.cancel()
+        self.config_watcher.cancel()
         self._requested_changes.cancel_reads()
 
     def handle(self, message: object) -> None:
@@ -174,12 +177,12 @@ class DeployManager(EventSource):
                 self._track_members(message)
             case ReloadRequested():
                 self._handle_reload_request(message)
-            case ConfigurationWanted():
+            case ForwardConfigurationRequest():
                 self._handle_configuration_request(message)
-            case ChangeJudged():
-                self._apply_decision(lambda: self.changes.apply_verdict(message.verdict, self.spec))
+            case TrialVerdictReached():
+                self._apply_trial_decision(lambda: self.changes.apply_verdict(message.verdict, self.spec))
             case AgentScaled():
-                self._handle_scaled(message)
+                self._handle_agent_scaled(message)
 
     def _track_members(self, changed: TreeChanged) -> None:
         self._members.update((member.member, member) for member in changed.members)
@@ -190,21 +193,24 @@ class DeployManager(EventSource):
                 agent.agent
             )
 
-    def _handle_scaled(self, message: AgentScaled) -> None:
+    def _handle_agent_scaled(self, message: AgentScaled) -> None:
         # With another `before`, a new configuration is on its way to the root. It comes after this, and counts.
-        if message.before == self.spec:
-            self.edit_specs(lambda spec: scaling.scale_if_possible(spec, message.agent, message.count))
+        if message.previous_spec == self.spec:
+            self.transform_specs(lambda spec: scaling.scale_if_possible(spec, message.agent, message.count))
             if message.reloads_received < self._reloads_sent:
-                self._send_reload(is_same=True)
+                self._send_spec_to_root(is_same=True)
 
     # Reading configurations
 
-    def _check_files(self) -> None:
+    def _check_config_files(self) -> None:
         """Start reading the configuration files if they have changed."""
-        if self.files.has_changed():
+        if self.config_watcher.have_files_changed():
             self.begin_read(
                 "the configuration changed",
-                ChangeRequest(by=find_owner_name(self.files.leading_file or ""), how=FILES_SAVED_ORIGIN),
+                ChangeRequest(
+                    requested_by=find_owner_name(self.config_watcher.main_config_file or ""),
+                    origin_description=FILES_SAVED_ORIGIN,
+                ),
             )
 
     def begin_read(self, why: str, change_request: ChangeRequest, previous: Configuration | None = None) -> None:
@@ -213,43 +219,54 @@ class DeployManager(EventSource):
             return
         self._change_request = change_request
         self._callbacks.on_reload_begun()
-        if not self.files.begin_read(why, previous, is_requested=change_request.how != FILES_SAVED_ORIGIN):
-            self._report_refusal(self.files.refusal)
+        if not self.config_watcher.begin_read(
+            why, previous, is_requested=change_request.origin_description != FILES_SAVED_ORIGIN
+        ):
+            self._report_refusal(self.config_watcher.refusal)
 
     def _handle_reload_request(self, message: ReloadRequested) -> None:
         match message.step:
             case ConfigurationAction.APPLY:
-                change_request = ChangeRequest(by=message.by or find_user_name(), how="apply", canary=message.canary)
+                change_request = ChangeRequest(
+                    requested_by=message.requested_by or find_user_name(),
+                    origin_description="apply",
+                    canary=message.canary,
+                )
                 self.begin_read("asked to read the configuration again", change_request)
             case ConfigurationAction.ROLL_BACK:
-                if (entry := self.changes.find_earlier_entry(message.entry)) is None:
-                    self._callbacks.print_line(f"the history has no configuration {message.entry}")
+                if (entry := self.changes.find_earlier_entry(message.history_entry_number)) is None:
+                    self._callbacks.print_line(f"the history has no configuration {message.history_entry_number}")
                 else:
-                    change_request = replace(_build_rollback_request(entry, message.by), canary=message.canary)
+                    change_request = replace(
+                        _build_rollback_request(entry, message.requested_by), canary=message.canary
+                    )
                     self.begin_read(
                         f"asked to go back to configuration {entry.number}", change_request, entry.configuration
                     )
-            case ConfigurationAction.PROMOTE | ConfigurationAction.ABORT if message.entry not in {
+            case ConfigurationAction.PROMOTE | ConfigurationAction.ABORT if message.history_entry_number not in {
                 0,
-                self._latest_number,
+                self._latest_config_number,
             }:
-                meant = f"it is for configuration {message.entry}, and the last one is {self._latest_number}"
-                self._callbacks.print_line(f"{message.step.value} by {message.by} is refused: {meant}")
+                meant = (
+                    f"it is for configuration {message.history_entry_number}, "
+                    f"and the last one is {self._latest_config_number}"
+                )
+                self._callbacks.print_line(f"{message.step.value} by {message.requested_by} is refused: {meant}")
             case ConfigurationAction.PROMOTE:
                 self._callbacks.print_line(
-                    f"all members get the configuration of the canaries, as {message.by} has decided"
+                    f"all members get the configuration of the canaries, as {message.requested_by} has decided"
                 )
-                self._apply_decision(lambda: self.changes.promote(message.by))
+                self._apply_trial_decision(lambda: self.changes.promote(message.requested_by))
             case ConfigurationAction.ABORT:
-                self._apply_decision(lambda: self.changes.abort(message.by))
+                self._apply_trial_decision(lambda: self.changes.abort(message.requested_by))
             case _:
                 assert_never(message.step)
 
-    def _handle_configuration_request(self, wanted: ConfigurationWanted) -> None:
+    def _handle_configuration_request(self, wanted: ForwardConfigurationRequest) -> None:
         """Start reading the configuration that an operator on any host has requested and awaits a reply for."""
         request = wanted.request
         change_request, previous = (
-            ChangeRequest(by=request.by, how="apply", canary=try_parse_canary(request.canary)),
+            ChangeRequest(requested_by=request.by, origin_description="apply", canary=try_parse_canary(request.canary)),
             None,
         )
         if request.goes_back or request.entry:
@@ -269,11 +286,11 @@ class DeployManager(EventSource):
         """Apply the configurations whose reads have finished, and reply to the operators who wait for them."""
         if self._is_stopping:
             return
-        if self.files.is_read_finished():
-            if (spec := self.files.finish_read(self.spec)) is None:
-                self._report_refusal(self.files.refusal)
+        if self.config_watcher.is_read_finished():
+            if (spec := self.config_watcher.finish_read(self.spec)) is None:
+                self._report_refusal(self.config_watcher.refusal)
             else:
-                self._apply_read_spec(spec, self._change_request)
+                self._apply_new_spec(spec, self._change_request)
         for loaded in self._requested_changes.collect_loaded_requests(lambda: self.spec):
             if loaded.spec is None:
                 self._send_reply(loaded.request_message, refusal=loaded.refusal)
@@ -288,90 +305,94 @@ class DeployManager(EventSource):
             elif refusal := loaded.write_files():
                 self._send_reply(loaded.request_message, refusal=refusal)
             else:
-                self.files.mark_files_as_read()
+                self.config_watcher.mark_files_as_read()
                 self._callbacks.on_reload_begun()
-                self._apply_read_spec(loaded.spec, loaded.change_request, planned)
+                self._apply_new_spec(loaded.spec, loaded.change_request, planned)
                 self._send_reply(loaded.request_message)
 
     def _send_reply(
-        self, wanted: ConfigurationWanted, *, refusal: str = "", found: plan.ChangePlan | None = None
+        self, wanted: ForwardConfigurationRequest, *, refusal: str = "", found: plan.ChangePlan | None = None
     ) -> None:
         reply = ConfigurationReply(
             request_id=wanted.request.request_id,
             refusal=refusal,
             plan=found,
-            number=0 if refusal or found is not None else self._latest_number,
+            number=0 if refusal or found is not None else self._latest_config_number,
             is_outdated=refusal == OUTDATED_PLAN_REASON,
         )
-        self._callbacks.send_to_root(ConfigurationAnswered(reply=reply, reply_to=wanted.reply_to))
+        self._callbacks.send_to_root(ForwardConfigurationReply(reply=reply, reply_to=wanted.reply_to))
 
     def _report_refusal(self, reason: str) -> None:
         self._callbacks.record_refusal(reason)
-        self._callbacks.on_unchanged()
+        self._callbacks.on_reload_without_change()
 
     # The change
 
     @property
-    def _latest_number(self) -> int:
+    def _latest_config_number(self) -> int:
         """The history number of the latest configuration, or 0 if the cluster has no configuration files."""
         return 0 if (view := self.changes.view) is None else view.number
 
     @property
-    def _is_any_serving(self) -> bool:
+    def _is_any_member_serving(self) -> bool:
         return any(member.state in HEALTHY_STATES for member in self._members.values())
 
     def _plan_change(self, spec: ClusterSpec, change_request: ChangeRequest) -> PlannedChange:
         members = describe_members(self._members.values(), self._completed_agents, spec, self._ports)
-        change = self.changes.choose_rollback_target(is_any_serving=self._is_any_serving)
+        change = self.changes.choose_rollback_target(is_any_serving=self._is_any_member_serving)
         return plan_change(
-            self.spec, change, spec, members, is_rollback=change_request.was_good, canary=change_request.canary
+            self.spec, change, spec, members, is_rollback=change_request.has_passed_trial, canary=change_request.canary
         )
 
-    def _apply_read_spec(
+    def _apply_new_spec(
         self, spec: ClusterSpec, change_request: ChangeRequest, planned: PlannedChange | None = None
     ) -> None:
         """Apply a newly read specification, unless it is refused or has to wait for an operator."""
-        spec = plan.with_previous_order(self.spec, spec)
+        spec = plan.with_previous_env_order(self.spec, spec)
         if spec.origin is not None and not change_request.is_rollback:
-            self.files.watch_patterns(spec.origin.watched)
-        is_saved_again = change_request.how == FILES_SAVED_ORIGIN and spec == scaling.undo_scaling(self.spec)
+            self.config_watcher.watch_patterns(spec.origin.watched)
+        is_saved_again = change_request.origin_description == FILES_SAVED_ORIGIN and spec == scaling.undo_scaling(
+            self.spec
+        )
         if is_saved_again:
             spec = replace(self.spec, origin=spec.origin, digest=spec.digest, lacks=spec.lacks)
         planned = planned or self._plan_change(spec, change_request)
         self._callbacks.record_refusal(planned.plan.refusal or "")
         if planned.plan.refusal is not None:
             # The root reports the consequences, also a refusal.
-            self._send_reload(planned.plan)
-        elif self.changes.must_wait_for_operator(spec, is_requested=change_request.how != FILES_SAVED_ORIGIN):
+            self._send_spec_to_root(planned.plan)
+        elif self.changes.must_wait_for_operator(
+            spec, is_requested=change_request.origin_description != FILES_SAVED_ORIGIN
+        ):
             self._send_configuration_view()
-            self._callbacks.on_unchanged()
+            self._callbacks.on_reload_without_change()
         else:
             if (
                 not self.changes.put_on_trial(
-                    spec, self.spec, change_request, planned, is_any_serving=self._is_any_serving
+                    spec, self.spec, change_request, planned, is_any_serving=self._is_any_member_serving
                 )
                 and not is_saved_again
             ):
                 self.changes.change = edit_previous_spec(self.changes.change, scaling.undo_scaling)
             self._set_spec(spec)
-            self._send_reload(planned.plan)
+            self._send_spec_to_root(planned.plan)
 
-    def _apply_decision(self, decide: Callable[[], ClusterSpec | None]) -> None:
+    def _apply_trial_decision(self, decide: Callable[[], ClusterSpec | None]) -> None:
         """Carry out a trial's verdict or an operator's promote or abort, and inform the root.
 
         `decide` records the decision, and returns the specification to roll back to, if any.
         """
-        before, differed = self.changes.change, self.changes.difference_reason
+        before, differed = self.changes.change, self.changes.unapplied_files_reason
         back = decide()
-        if self.changes.difference_reason not in {"", differed}:
-            self._callbacks.print_line(self.changes.difference_reason)
+        if self.changes.unapplied_files_reason not in {"", differed}:
+            self._callbacks.print_line(self.changes.unapplied_files_reason)
         if back is not None:
             found = plan_rollback(self.running_spec, self.spec, back)
             self._set_spec(back)
-            self._send_reload(found)
+            self._send_spec_to_root(found)
         elif self.changes.change != before:
             self._set_spec(self.spec)
-            self._send_reload(is_same=True)
+            self._send_spec_to_root(is_same=True)
         else:
             self._send_configuration_view()
 
@@ -383,9 +404,9 @@ class DeployManager(EventSource):
             running_spec,
             plan.list_removed_agents(self.running_spec, running_spec, self.removed_agents),
         )
-        self._callbacks.prepare_spec()
+        self._callbacks.prepare_host_for_spec()
 
-    def _send_reload(self, found: plan.ChangePlan | None = None, *, is_same: bool = False) -> None:
+    def _send_spec_to_root(self, found: plan.ChangePlan | None = None, *, is_same: bool = False) -> None:
         self._reloads_sent += 1
         self._callbacks.send_to_root(
             ReloadSpec(spec=self.spec, change=self.changes.change, plan=found, is_same_spec=is_same)
@@ -394,4 +415,4 @@ class DeployManager(EventSource):
 
     def _send_configuration_view(self) -> None:
         if (view := self.changes.view) is not None:
-            self._callbacks.send_to_root(ShowConfiguration(view=view))
+            self._callbacks.send_to_root(UpdateConfigurationView(view=view))

@@ -18,21 +18,23 @@ class LauncherDirectories:
 
     def __init__(self, environ: Mapping[str, str], cluster: str) -> None:
         """Work out the paths of the directories without creating them."""
-        base = runtime_directory.find_base_directory(environ)
+        base = runtime_directory.find_runtime_base_directory(environ)
         self.runtime = base / cluster
         self.agents = self.runtime / "agents"
         """The directory of the agent supervisors' state files.
 
         The environment tags of members contain its path.
         """
-        self.required = (base, self.runtime, self.agents)
+        self.required_directories = (base, self.runtime, self.agents)
         """The directories that must exist for the cluster to start, with parents before their children."""
         self.logs = runtime_directory.find_default_log_directory(environ, cluster)
         self.system_log = self.logs / f"system{environ.get('QUAESTOR_LOGFILE_SUFFIX', '')}.log"
-        self.persistent: Path | None = kept_secrets.find_persistent_directory(environ, self.logs)
+        self.persistent_secrets: Path | None = kept_secrets.find_persistent_directory(environ, self.logs)
         """The directory that keeps secrets across a reboot, or None if there is none."""
         self._cluster = cluster
-        self._other_runtimes = [each / cluster for each in runtime_directory.list_other_base_directories(environ)]
+        self._other_runtime_directories = [
+            each / cluster for each in runtime_directory.list_other_runtime_base_dirs(environ)
+        ]
         """The runtime directories that this cluster would have in the same user's other environments."""
 
     def create(self) -> None:
@@ -43,13 +45,13 @@ class LauncherDirectories:
         Raises:
             ConflictError: another launcher runs this cluster in another runtime directory.
         """
-        for directory in self._other_runtimes:
+        for directory in self._other_runtime_directories:
             if (launcher := runtime_directory.find_launcher_pid(directory)) is not None:
                 raise ConflictError(
                     f"the cluster {self._cluster!r} is running already (launcher pid {launcher}, {directory}): stop "
                     "it with `quaestor down`, or give the new one another clusterConfig.name or QUAESTOR_RUNTIME_DIR"
                 )
-        for directory in self.required:
+        for directory in self.required_directories:
             runtime_directory.make_private_directory(directory)
         if not disk_errors.is_blocked_by_disk(self.logs):
             with suppress(UnresponsiveError):

@@ -16,13 +16,17 @@ from pathlib import Path
 from quaestor_actors.adapters.connections.cookie_identity import make_identity
 from quaestor_actors.adapters.members.launching import look_up_account
 from quaestor_actors.adapters.records import store_file
-from quaestor_actors.adapters.records.store_access import derive_socket_address, read_peer_uid, send_files
+from quaestor_actors.adapters.records.store_access import (
+    derive_launcher_socket_address,
+    read_peer_uid,
+    send_etcd_access_files,
+)
 from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.errors import OperationError, SpawnError
-from quaestor_actors.util.secret_file import UNCHECKED_RULES, describe_failure, load_secret
+from quaestor_actors.util.secret_file import UNCHECKED_FILE_RULES, describe_read_error, load_secret
 
 
 class EtcdAccessServer(EventSource):
@@ -47,7 +51,7 @@ class EtcdAccessServer(EventSource):
         self._spec = ClusterSpec(name="")
         self._agents: tuple[AgentSpec, ...] = ()
         self._known_uids: set[int] = set()
-        self._identity = b""
+        self._tls_identity = b""
         self._listener: socket.socket | None = None
         self._has_bind_failed = False
         # Actors outlive a killed launcher, and must not keep the address from the next one.
@@ -69,7 +73,7 @@ class EtcdAccessServer(EventSource):
         if not self._agents:
             self.close()
         elif self._listener is None:
-            listener, address = socket.socket(socket.AF_UNIX), derive_socket_address(self._directory)
+            listener, address = socket.socket(socket.AF_UNIX), derive_launcher_socket_address(self._directory)
             try:
                 listener.bind(address)
                 listener.listen()
@@ -93,10 +97,10 @@ class EtcdAccessServer(EventSource):
         # The process that gets no answer reports that itself.
         with contextlib.suppress(OSError), self._listener.accept()[0] as connection:
             try:
-                self._check_user(read_peer_uid(connection))
-                send_files(connection, self._collect_files())
+                self._authorize_uid(read_peer_uid(connection))
+                send_etcd_access_files(connection, self._collect_credential_files())
             except OperationError as error:
-                send_files(connection, {}, refusal=str(error))
+                send_etcd_access_files(connection, {}, refusal=str(error))
 
     def close(self) -> None:
         """Close the socket."""
@@ -104,21 +108,21 @@ class EtcdAccessServer(EventSource):
             self._listener.close()
             self._listener = None
 
-    def _check_user(self, uid: int) -> None:
+    def _authorize_uid(self, uid: int) -> None:
         if uid not in self._known_uids and not any(_runs_as(agent, uid) for agent in self._agents):
             raise OperationError(f"no agent of this host has uid {uid} as its `user`")
         self._known_uids.add(uid)
 
-    def _collect_files(self) -> dict[str, bytes]:
+    def _collect_credential_files(self) -> dict[str, bytes]:
         files: dict[str, bytes] = {}
 
         def add_file(name: str, path: str | None) -> str | None:
             if path is None:
                 return None
             try:
-                files[name] = load_secret(path, UNCHECKED_RULES)
+                files[name] = load_secret(path, UNCHECKED_FILE_RULES)
             except OSError as error:
-                raise OperationError(describe_failure(path, error)) from error
+                raise OperationError(describe_read_error(path, error)) from error
             return name
 
         stores = []
@@ -127,8 +131,8 @@ class EtcdAccessServer(EventSource):
             tls = {name: add_file(name, path) for name, path in asdict(store.tls).items() if store.use_tls}
             stores.append(replace(store, tls=ClientTls(**tls), password_file=add_file("password", store.password_file)))
         if self._spec.has_other_hosts:
-            self._identity = self._identity or json.dumps(make_identity(self.cookie, ())._asdict()).encode()
-            files[store_file.IDENTITY_NAME] = self._identity
+            self._tls_identity = self._tls_identity or json.dumps(make_identity(self.cookie, ())._asdict()).encode()
+            files[store_file.IDENTITY_FILE_NAME] = self._tls_identity
         # This one comes last, so that a reader finds all that it names.
         return {
             **files,

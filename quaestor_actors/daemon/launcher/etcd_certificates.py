@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from quaestor_actors.adapters.records.runtime_directory import COOKIE_COPY_NAME
-from quaestor_actors.core.etcd.agent import find_cookie_directory, find_etcd_agent
+from quaestor_actors.adapters.records.runtime_directory import COOKIE_COPY_FILE_NAME
+from quaestor_actors.core.etcd.agent import find_certificate_directory, find_etcd_agent
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util.paths import require_responsive
@@ -17,12 +17,12 @@ def write_etcd_certificates(spec: ClusterSpec, runtime_directory: Path) -> str:
     The result is empty if there was no error.
     """
     agent = find_etcd_agent(spec)
-    if agent is None or (directory := find_cookie_directory(agent)) is None:
+    if agent is None or (directory := find_certificate_directory(agent)) is None:
         return ""
     # Imported only where it is needed, as each actor would carry it.
     from quaestor_actors.adapters.keeper.certificates import write_certificates  # noqa: PLC0415
 
-    cookie_file = runtime_directory / COOKIE_COPY_NAME if spec.has_other_hosts else None
+    cookie_file = runtime_directory / COOKIE_COPY_FILE_NAME if spec.has_other_hosts else None
     try:
         require_responsive(Path(directory))
         write_certificates(Path(directory), host_name=agent.host_name, cookie_file=cookie_file)

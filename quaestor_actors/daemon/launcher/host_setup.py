@@ -17,25 +17,25 @@ from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.daemon.launcher import scale_file, stop_file
 from quaestor_actors.daemon.launcher.actor_tree import kill_and_wait
-from quaestor_actors.daemon.launcher.admin_record import AdminRecord
+from quaestor_actors.daemon.launcher.admin_record import ActorSystemAdminPidRecord
 from quaestor_actors.daemon.launcher.deploys import DeployManager
 from quaestor_actors.daemon.launcher.directories import LauncherDirectories
 from quaestor_actors.daemon.launcher.etcd_access import EtcdAccessServer
 from quaestor_actors.daemon.launcher.etcd_certificates import write_etcd_certificates
 from quaestor_actors.daemon.launcher.leftover_members import (
-    end_members_after_tree,
     find_live_members,
     find_unconfigured_members,
+    stop_leftover_members,
 )
 from quaestor_actors.daemon.launcher.listening_ports import check_ports
-from quaestor_actors.daemon.launcher.member_limits import MemberLimits
+from quaestor_actors.daemon.launcher.member_limits import CgroupLimitSetup
 from quaestor_actors.daemon.launcher.runtime_files import RuntimeFiles
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.transport import settings
-from quaestor_actors.transport.cookie import is_torn
+from quaestor_actors.transport.cookie import is_cookie_incomplete
 from quaestor_actors.transport.host_endpoint import COOKIE_FILE_NAME, build_host_endpoint
 
-LEFTOVER_DEADLINE_S = 10.0
+PORT_RELEASE_TIMEOUT_S = 10.0
 """The seconds to wait for the balancer of a killed launcher to release its port.
 
 That is enough even on a very busy machine.
@@ -52,17 +52,17 @@ class HostSetup:
         """
         self.endpoint = build_host_endpoint(spec)
         self.directories = directories = LauncherDirectories(environ, spec.name)
-        self.files = RuntimeFiles(
-            directories.runtime, print_line, directories=directories.required, logs=directories.logs
+        self.runtime_files = RuntimeFiles(
+            directories.runtime, print_line, directories=directories.required_directories, logs=directories.logs
         )
         self.member_environ = dict(environ)
         """The environment that the members inherit."""
         self.etcd_access = EtcdAccessServer(directories.runtime, self.member_environ, print_line)
-        self.admin_record = AdminRecord(directories.runtime)
-        self._limits = MemberLimits(directories.agents, print_line)
+        self.admin_record = ActorSystemAdminPidRecord(directories.runtime)
+        self._limits = CgroupLimitSetup(directories.agents, print_line)
         self._print_line = print_line
 
-    def hide_service_manager(self) -> None:
+    def remove_systemd_notify_variables(self) -> None:
         """Remove systemd's notification variables, so that members and actors cannot notify systemd."""
         for name in systemd.NOTIFY_VARIABLES:
             self.member_environ.pop(name, None)
@@ -78,7 +78,7 @@ class HostSetup:
             ConflictError: another launcher runs this cluster.
         """
         self.directories.create()
-        self.files.acquire_lock(cluster)
+        self.runtime_files.acquire_lock(cluster)
 
     def prepare_launch(self, deploys: DeployManager) -> None:
         """Choose the specification to start with, and clean up after a previous launcher that was killed.
@@ -91,12 +91,12 @@ class HostSetup:
         deploys.choose_start_spec({MemberName.parse(name).agent for name in members})
         try:
             self._configure_transport(deploys.running_spec)
-            self._take_over(deploys.running_spec, deploys.removed_agents)
+            self._recover_from_previous_launcher(deploys.running_spec, deploys.removed_agents)
         except (ConflictError, OperationError):
-            deploys.changes.withdraw_launch()
+            deploys.changes.discard_launch_history_entry()
             raise
-        deploys.edit_specs(scale_file.load_scaling(self.directories.runtime))
-        self.record_refusal(deploys.files.refusal)
+        deploys.transform_specs(scale_file.load_scaling(self.directories.runtime))
+        self.record_config_refusal(deploys.config_watcher.refusal)
 
     def _configure_transport(self, spec: ClusterSpec) -> None:
         makes_cookie = self.endpoint.creates_cookie
@@ -104,37 +104,37 @@ class HostSetup:
         self.member_environ.pop(COOKIE_VARIABLE, None)
         self.etcd_access.cookie = cookie
         if makes_cookie:
-            self.files.add(COOKIE_FILE_NAME, cookie, is_damaged=is_torn)
-        if self.endpoint.peers:
-            self.files.add(runtime_directory.COOKIE_COPY_NAME, cookie)
+            self.runtime_files.write_and_maintain(COOKIE_FILE_NAME, cookie, is_damaged=is_cookie_incomplete)
+        if self.endpoint.peer_admin_addresses:
+            self.runtime_files.write_and_maintain(runtime_directory.COOKIE_COPY_FILE_NAME, cookie)
         settings.configure(
             cookie=cookie,
             title=f"quaestor: {spec.name}",
             log_path=self.directories.system_log,
-            pid_path=self.directories.runtime / runtime_directory.ADMIN_PID_NAME,
+            pid_path=self.directories.runtime / runtime_directory.ACTOR_SYSTEM_PID_FILE_NAME,
             # The supervisors of members must survive a killed launcher. Without members, nothing may be left of it.
             outlives_launcher=any(not agent.is_builtin_balancer for agent in spec.agents) or bool(spec.actors),
             sign_in=self.admin_record.register_as_admin,
             interface=self.endpoint.interface,
         )
 
-    def _take_over(self, spec: ClusterSpec, removed_agents: tuple[AgentSpec, ...]) -> None:
+    def _recover_from_previous_launcher(self, spec: ClusterSpec, removed_agents: tuple[AgentSpec, ...]) -> None:
         """Clean up what a previous launcher has left, and check that the cluster's ports are free.
 
         This process also becomes the subreaper of orphans.
         """
         adopt_orphans()
-        timeout_s = LEFTOVER_DEADLINE_S if self._kill_leftover_system() else 0.0
+        timeout_s = PORT_RELEASE_TIMEOUT_S if self._kill_leftover_actor_system() else 0.0
         configured = {each.agent_type for each in (*spec.agents, *removed_agents)}
         for name, pid in find_unconfigured_members(configured, self.directories.agents).items():
             to_end = build_kill_command([pid])
             self._print_line(f"{name} keeps running, but its agent is no longer configured; to stop it: {to_end}")
         check_ports(spec, self.endpoint, timeout_s)
 
-    def _kill_leftover_system(self) -> bool:
+    def _kill_leftover_actor_system(self) -> bool:
         """Kill the actor system that a killed launcher left behind, and return whether there was one."""
         runtime = self.directories.runtime
-        process = runtime_directory.find_running_admin(runtime)
+        process = runtime_directory.find_running_actor_system(runtime)
         leftover = None if process is None else processes.watch(process)
         if leftover is None and (holder := process_locks.find_lock_holder(ProcessRole.ACTOR_SYSTEM, runtime)):
             # The directory was removed after the launcher had been killed.
@@ -147,7 +147,7 @@ class HostSetup:
         kill_and_wait(leftover)
         return True
 
-    def prepare_spec(self, deploys: DeployManager) -> None:
+    def prepare_host_for_spec(self, deploys: DeployManager) -> None:
         """Prepare the host's limits and certificates for the running specification, and write the state files.
 
         Commands and the next launcher need those files.
@@ -156,31 +156,36 @@ class HostSetup:
         self._limits.prepare(spec)
         if error := write_etcd_certificates(spec, self.directories.runtime):
             self._print_line(error)
-        scale_file.save_scaling(deploys.spec, deploys.changes.change, self.files)
-        self.files.add(store_file.STORES_FILE_NAME, store_file.serialize_stores(spec, self.member_environ))
+        scale_file.save_scaling(deploys.spec, deploys.changes.change, self.runtime_files)
+        self.runtime_files.write_and_maintain(
+            store_file.STORES_FILE_NAME, store_file.serialize_stores(spec, self.member_environ)
+        )
         agents = (*deploys.removed_agents, *spec.agents)
         self.etcd_access.configure(spec, agents)
-        self.files.add(
-            stop_file.FILE_NAME, stop_file.serialize_stop_records(agents, shutdown_deadline_s=spec.shutdown_deadline_s)
+        self.runtime_files.write_and_maintain(
+            stop_file.STOP_FILE_NAME,
+            stop_file.serialize_stop_records(agents, shutdown_deadline_s=spec.shutdown_deadline_s),
         )
 
-    def record_refusal(self, reason: str) -> None:
+    def record_config_refusal(self, reason: str) -> None:
         """Write the reason why the configuration files cannot be used to a file that commands read.
 
         An empty reason means that they can be used.
         """
-        self.files.add(refused_configuration.REFUSAL_FILE_NAME, reason.encode(errors="replace"))
+        self.runtime_files.write_and_maintain(
+            refused_configuration.REFUSED_CONFIG_FILE_NAME, reason.encode(errors="replace")
+        )
 
     def clean_up(self, deploys: DeployManager) -> bool:
         """End the leftover members that must stop with the cluster, and return whether all of them have ended."""
         spec = deploys.running_spec
-        self.files.remove(scale_file.FILE_NAME)
-        self.files.remove(runtime_directory.LOGS_ERROR_NAME)
+        self.runtime_files.remove(scale_file.SCALE_FILE_NAME)
+        self.runtime_files.remove(runtime_directory.LOG_DIRECTORY_ERROR_FILE_NAME)
         ending = replace(spec, agents=(*spec.agents, *deploys.removed_agents))
-        is_any_left = end_members_after_tree(ending, self.directories.agents, print_line=self._print_line)
+        is_any_left = stop_leftover_members(ending, self.directories.agents, print_line=self._print_line)
         self._limits.clean_up()
         survivors = find_live_members(self.directories.agents)
         if not survivors:
-            self.files.remove(stop_file.FILE_NAME)
+            self.runtime_files.remove(stop_file.STOP_FILE_NAME)
         self._print_line(f"stopped; {describe_leftover_members(survivors, spec.name)}" if survivors else "stopped")
         return not is_any_left

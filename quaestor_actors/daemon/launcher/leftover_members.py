@@ -22,9 +22,9 @@ from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import ClusterSpec, ShutdownAction
 from quaestor_actors.daemon.launcher import stop_file
 from quaestor_actors.daemon.launcher.stop_file import StopRecord
-from quaestor_actors.transport.running_clusters import is_alive
+from quaestor_actors.transport.running_clusters import is_cluster_alive
 
-STOP_TIMEOUT_S = 5.0
+LEFTOVER_STOP_TIMEOUT_S = 5.0
 """The seconds between a leftover member's stop signal and SIGKILL.
 
 It is short, because the tree has already waited for its members.
@@ -32,14 +32,14 @@ It is short, because the tree has already waited for its members.
 
 KILL_TIMEOUT_S = 2.0
 
-ORPHAN_TIMEOUT_S = 3.0
+ORPHAN_STOP_TIMEOUT_S = 3.0
 """The seconds that the orphans of members get to exit before SIGKILL, the same as under a supervisor."""
 
 POLL_INTERVAL_S = 0.25
-SPARE_DESCRIPTORS = 100
+RESERVED_FILE_DESCRIPTORS = 100
 
 
-def end_members_after_tree(spec: ClusterSpec, agents_directory: Path, *, print_line: Callable[[str], None]) -> bool:
+def stop_leftover_members(spec: ClusterSpec, agents_directory: Path, *, print_line: Callable[[str], None]) -> bool:
     """Stop the leftover members that must end with the cluster, and return whether any is still alive.
 
     These are the members of agents with `clusterShutdownAction: Kill`.
@@ -56,7 +56,7 @@ def end_members_after_tree(spec: ClusterSpec, agents_directory: Path, *, print_l
     print_line(f"stopping members that the tree has left: {_format_members(left)}")
     for each in left:
         processes.signal_group(each.watched_process, signal.Signals[agents[each.agent].stop.signal])
-    left = _wait_for_exits(left, STOP_TIMEOUT_S)
+    left = _wait_for_exits(left, LEFTOVER_STOP_TIMEOUT_S)
     for each in left:
         processes.signal_group(each.watched_process, signal.SIGKILL)
     left = _wait_for_exits(left, KILL_TIMEOUT_S)
@@ -65,7 +65,7 @@ def end_members_after_tree(spec: ClusterSpec, agents_directory: Path, *, print_l
     return bool(left)
 
 
-def select_ending_with_cluster(directory: Path, members: Mapping[int, str]) -> dict[int, str]:
+def select_members_ending_with_cluster(directory: Path, members: Mapping[int, str]) -> dict[int, str]:
     """Select the members whose agent has `clusterShutdownAction: Kill`, and return their names by pid."""
     records = stop_file.read_stop_records(directory)
     return {
@@ -90,7 +90,7 @@ def end_unsupervised_members(
             raise to end the waiting.
     """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if len(members) > soft - SPARE_DESCRIPTORS:
+    if len(members) > soft - RESERVED_FILE_DESCRIPTORS:
         # Each member needs a descriptor.
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     records = stop_file.read_stop_records(directory)
@@ -111,7 +111,7 @@ def end_unsupervised_members(
             due[each] = time.monotonic() + (0.0 if at_once else record.within_s)
         living += _wait_and_kill_at_deadlines(due, on_waiting)
     _end_orphans(directory, set(members.values()))
-    if not living and not is_alive(directory):
+    if not living and not is_cluster_alive(directory):
         # With their supervisors' state files, the next cluster would take their ends for failures.
         for agent in {MemberName.parse(member).agent for member in members.values()}:
             (directory / "agents" / f"{agent}.json").unlink(missing_ok=True)
@@ -153,7 +153,7 @@ def _end_orphans(directory: Path, members: Container[str]) -> None:
         if (name := parse_agent_and_member(tag)[1]) in members
         and (watched_process := processes.watch(process)) is not None
     ]
-    for number, timeout_s in ((signal.SIGTERM, ORPHAN_TIMEOUT_S), (signal.SIGKILL, KILL_TIMEOUT_S)):
+    for number, timeout_s in ((signal.SIGTERM, ORPHAN_STOP_TIMEOUT_S), (signal.SIGKILL, KILL_TIMEOUT_S)):
         for each in orphans:
             processes.kill(each.watched_process, number)
             processes.kill(each.watched_process, signal.SIGCONT)

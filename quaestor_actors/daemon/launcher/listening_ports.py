@@ -35,11 +35,11 @@ def check_ports(spec: ClusterSpec, endpoint: HostEndpoint, timeout_s: float) -> 
     for owned in _iter_balancer_ports(spec.balancer):
         _check_port(*owned, timeout_s)
     for owner, key, part in (("the metrics'", "metrics", spec.metrics), ("the API's", "api", spec.api)):
-        if part is not None and not _wait_until_free(part.host, part.port, timeout_s):
-            raise ConflictError(ports.describe_taken_port(owner, key, part.host, part.port))
+        if part is not None and not _wait_until_port_is_free(part.host, part.port, timeout_s):
+            raise ConflictError(ports.describe_port_conflict(owner, key, part.host, part.port))
 
 
-def check_new_ports(running: ClusterSpec, spec: ClusterSpec) -> None:
+def check_new_balancer_ports(running: ClusterSpec, spec: ClusterSpec) -> None:
     """Check that the ports which a configuration change newly gives the balancer are available.
 
     Without one of them, the balancer could not start again.
@@ -61,12 +61,12 @@ def check_new_ports(running: ClusterSpec, spec: ClusterSpec) -> None:
 
 
 def _check_port(owner: str, host: str, port: int, timeout_s: float) -> None:
-    if not _wait_until_free(host, port, timeout_s):
+    if not _wait_until_port_is_free(host, port, timeout_s):
         raise ConflictError(
             f"{owner} port {port} is taken by {ports.holder_of(port)}: end that process, or set another port in "
             "loadBalancerConfig"
         )
-    if _needs_more_rights(host, port):
+    if _is_binding_denied(host, port):
         raise OperationError(
             f"{owner} port {port} needs root, like all below 1024: set another port in loadBalancerConfig"
         )
@@ -83,7 +83,7 @@ def _iter_balancer_ports(balancer: BalancerSpec | None) -> Iterator[tuple[str, s
         yield "the dns", balancer.dns.host, balancer.dns.port
 
 
-def _needs_more_rights(host: str, port: int) -> bool:
+def _is_binding_denied(host: str, port: int) -> bool:
     try:
         for family, address in ports.resolve_addresses(host):
             ports.try_to_bind(family, address, port)
@@ -104,14 +104,14 @@ def _check_admin_port(endpoint: HostEndpoint, port: int, timeout_s: float) -> No
             f"{address}, the address of {endpoint.name}, does not belong to this machine: correct hosts, or name this "
             "host with --host"
         ) from error
-    if not _wait_until_free(address, port, timeout_s):
+    if not _wait_until_port_is_free(address, port, timeout_s):
         raise ConflictError(
             f"the port {port} of the actors of {endpoint.name} is taken by {ports.holder_of(port, address=address)}: "
             "end that process, or set another adminPort in hosts"
         )
 
 
-def _wait_until_free(host: str, port: int, timeout_s: float) -> bool:
+def _wait_until_port_is_free(host: str, port: int, timeout_s: float) -> bool:
     """Wait until a port is free, and return whether that happened before the timeout.
 
     The actors of a killed tree need a moment to end.

@@ -23,15 +23,15 @@ from quaestor_actors.daemon.launcher.deploys import DeployCallbacks, DeployManag
 from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.daemon.launcher.host_setup import HostSetup
 from quaestor_actors.daemon.launcher.root_watch import TreeWatch
-from quaestor_actors.daemon.launcher.service_manager import ServiceManager
+from quaestor_actors.daemon.launcher.service_manager import ServiceManagerNotifier
 from quaestor_actors.daemon.launcher.signals import SignalPipe
-from quaestor_actors.daemon.launcher.stop_state import SignalDispatcher, StopState
+from quaestor_actors.daemon.launcher.stop_state import ClusterShutdownState, SignalDispatcher
 from quaestor_actors.daemon.launcher.tree_run import TreeRun, TreeRunner
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.transport.actor_system import ReadyFds
 
 
-class TreeEnd(StrEnum):
+class TreeEndReason(StrEnum):
     """The reason why a run of the actor tree ended, either an orderly stop or a failure."""
 
     STOPPED = "stopped"
@@ -64,30 +64,30 @@ class LauncherLoop:
         """
         self._callbacks = callbacks
         self._command_socket = command_socket or CommandSocket()
-        self._host = host = HostSetup(spec, environ, callbacks.print_line)
-        self._trees = trees = TreeRunner(host, callbacks.print_line)
-        self._service_manager = manager = ServiceManager(
+        self._host_setup = host = HostSetup(spec, environ, callbacks.print_line)
+        self._tree_runner = trees = TreeRunner(host, callbacks.print_line)
+        self._service_manager = manager = ServiceManagerNotifier(
             environ, spec, lambda: trees.send_to_root(Ping()), on_ready=callbacks.on_ready
         )
-        host.hide_service_manager()
+        host.remove_systemd_notify_variables()
         places = host.directories
         changes = ConfigurationTracker(
-            places.logs, callbacks.print_line, runtime=places.runtime, persistent_directory=places.persistent
+            places.logs, callbacks.print_line, runtime=places.runtime, persistent_directory=places.persistent_secrets
         )
         deploy_callbacks = DeployCallbacks(
             send_to_root=trees.send_to_root,
             print_line=callbacks.print_line,
-            prepare_spec=lambda: host.prepare_spec(deploys),
-            record_refusal=host.record_refusal,
+            prepare_host_for_spec=lambda: host.prepare_host_for_spec(deploys),
+            record_refusal=host.record_config_refusal,
             on_reload_begun=manager.notify_reloading,
-            on_unchanged=lambda: manager.notify_reloaded(deploys.spec),
+            on_reload_without_change=lambda: manager.notify_reloaded(deploys.spec),
         )
         deploys: DeployManager = DeployManager(spec, source, changes, deploy_callbacks)
         self._deploys = deploys
-        self._stop_state = StopState(deploys, manager, callbacks, trees.send_to_root)
+        self._stop_state = ClusterShutdownState(deploys, manager, callbacks, trees.send_to_root)
         self._signals = SignalDispatcher(self._stop_state, deploys)
-        self._sources: tuple[EventSource, ...] = (
-            *(host.files, self._command_socket, host.etcd_access),
+        self._event_sources: tuple[EventSource, ...] = (
+            *(host.runtime_files, self._command_socket, host.etcd_access),
             *(changes, trees, manager, deploys, self._stop_state),
         )
         """The launcher's components that have descriptors or timers.
@@ -104,67 +104,72 @@ class LauncherLoop:
             ConflictError: another launcher runs this cluster.
             OperationError: the actor system cannot be started.
         """
-        self._host.lock_cluster(self._deploys.spec.name)
+        self._host_setup.lock_cluster(self._deploys.spec.name)
         try:
             # A signal that stops this process from now on must also end the members of a killed launcher.
             with SignalPipe() as pipe:
-                self._host.prepare_launch(self._deploys)
-                self._signals.handle_pending(pipe)
-                while self._run_tree(pipe) is TreeEnd.LOST and not self._stop_state.is_overdue:
-                    self._signals.sleep(pipe, self._trees.record_loss())
-                have_members_ended = self._host.clean_up(self._deploys)
+                self._host_setup.prepare_launch(self._deploys)
+                self._signals.handle_pending_signals(pipe)
+                while self._run_tree(pipe) is TreeEndReason.LOST and not self._stop_state.is_overdue:
+                    self._signals.sleep(pipe, self._tree_runner.record_tree_failure())
+                have_members_ended = self._host_setup.clean_up(self._deploys)
                 return 0 if have_members_ended and not self._stop_state.has_failed else 1
         finally:
-            for source in reversed(self._sources):
+            for source in reversed(self._event_sources):
                 source.close()
 
-    def _run_tree(self, pipe: SignalPipe) -> TreeEnd:
+    def _run_tree(self, pipe: SignalPipe) -> TreeEndReason:
         try:
-            run = self._trees.begin_run(self._deploys.running_spec)
+            run = self._tree_runner.begin_run(self._deploys.running_spec)
             try:
                 self._deploys.reset_for_new_root()
-                start, agents = self._trees.build_start_message(self._deploys), len(self._deploys.running_spec.agents)
-                watch = run.start_root(start, agents=agents, is_stopping=self._stop_state.has_begun)
+                start, agents = (
+                    self._tree_runner.build_start_message(self._deploys),
+                    len(self._deploys.running_spec.agents),
+                )
+                watch = run.start_root(start, agents=agents, is_stopping=self._stop_state.is_stopping)
                 return self._handle_events(run, watch, pipe)
             finally:
-                self._trees.end_run(graceful=self._stop_state.has_begun)
+                self._tree_runner.end_run(graceful=self._stop_state.is_stopping)
         except (OperationError, NotRunningError) as error:
             self._callbacks.print_line(f"the tree did not start: {error}")
-            return TreeEnd.LOST
+            return TreeEndReason.LOST
 
-    def _handle_events(self, run: TreeRun, watch: TreeWatch, pipe: SignalPipe) -> TreeEnd:
+    def _handle_events(self, run: TreeRun, watch: TreeWatch, pipe: SignalPipe) -> TreeEndReason:
         """Handle events until the actor tree has stopped or must be replaced, and return which happened."""
         while True:
-            match watch.wait_for_event(self._sources, signal_fd=pipe.fd):
+            match watch.wait_for_event(self._event_sources, signal_fd=pipe.fd):
                 case TreeLost() as loss:
-                    self._callbacks.print_line(f"the {loss.what} {loss.how}: starting the tree again")
+                    self._callbacks.print_line(
+                        f"the {loss.component_name} {loss.end_description}: starting the tree again"
+                    )
                     self._service_manager.handle_event(loss)
-                    return TreeEnd.LOST
+                    return TreeEndReason.LOST
                 case ActorStopped():
-                    return TreeEnd.STOPPED
+                    return TreeEndReason.STOPPED
                 case ActorReady(pid=pid):
-                    if not run.tree.rewatch_root(pid):
-                        return TreeEnd.LOST
-                    run.publish(self._deploys.files.leading_file)
+                    if not run.tree.watch_reported_root_pid(pid):
+                        return TreeEndReason.LOST
+                    run.publish_root_address(self._deploys.config_watcher.main_config_file)
                     self._command_socket.ensure_listening()
                     self._service_manager.handle_event(RootAnswered())
                 case ReadyFds(fds=ready):
                     self._handle_readable(ready, pipe)
                 case None if self._stop_state.is_overdue:
                     self._callbacks.print_line("the tree did not stop in time and is killed")
-                    return TreeEnd.LOST
+                    return TreeEndReason.LOST
                 case None:
                     self._tick()
                 case message:
                     self._handle_message(message)
 
     def _handle_readable(self, ready: tuple[int, ...], pipe: SignalPipe) -> None:
-        for source in self._sources:
+        for source in self._event_sources:
             source.handle_readable(ready)
-        self._signals.handle_pending(pipe)
+        self._signals.handle_pending_signals(pipe)
 
     def _tick(self) -> None:
-        for source in self._sources:
+        for source in self._event_sources:
             source.tick()
 
     def _handle_message(self, message: object) -> None:
@@ -172,14 +177,14 @@ class LauncherLoop:
         match message:
             case TreeChanged():
                 self._callbacks.on_change(message)
-                self._service_manager.handle_change(message)
+                self._service_manager.handle_tree_change(message)
             case ClusterEnding():
                 self._stop_state.handle_cluster_ending(message)
             case SpecReloaded():
                 self._callbacks.on_reload(self._deploys.spec, message.plan)
                 self._service_manager.notify_reloaded(self._deploys.spec)
             case AgentScaled():
-                self._callbacks.print_line(f"scaled by {message.by or 'hand'}")
+                self._callbacks.print_line(f"scaled by {message.scaled_by or 'hand'}")
                 self._callbacks.on_reload(message.after, message.plan)
                 self._service_manager.notify_reloaded(message.after)
             case Pong():

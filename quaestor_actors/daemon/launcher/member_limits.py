@@ -18,22 +18,22 @@ from quaestor_actors.adapters.machine import control_groups
 from quaestor_actors.adapters.members import member_groups
 from quaestor_actors.adapters.members.member_groups import MemberCgroups
 from quaestor_actors.core.diagnosis.limit_rights import (
-    LimitObstacle,
+    CgroupLimitProblem,
     build_limit_warning,
-    find_limit_obstacle,
+    find_cgroup_limit_problem,
     list_configured_limits,
 )
-from quaestor_actors.core.member.limits import LAUNCHER_GROUP, CgroupController
+from quaestor_actors.core.member.limits import LAUNCHER_CGROUP_NAME, CgroupController
 from quaestor_actors.core.spec import ClusterSpec
 
-MAX_MOVE_ATTEMPTS = 20
+MAX_CGROUP_MOVE_PASSES = 20
 """The maximum number of passes in which the cluster's processes are moved to the launcher's cgroup.
 
 A process that is not moved yet may start another.
 """
 
 
-class MemberLimits:
+class CgroupLimitSetup:
     """Prepares the launcher's cgroup so that members can be given CPU and memory limits.
 
     Supervisors create the cgroups of the members themselves.
@@ -69,33 +69,33 @@ class MemberLimits:
 
         rights = limit_rights.detect_cgroup_rights(os.getpid(), self._agents_directory)
         yield from map(str, limit_rights.find_unenforceable_limits(spec, rights, is_running=True))
-        possible = [each for each in list_configured_limits(spec) if find_limit_obstacle(rights, each[1]) is None]
+        possible = [each for each in list_configured_limits(spec) if find_cgroup_limit_problem(rights, each[1]) is None]
         if not possible or rights.home is None:
             return
         home = Path(rights.home)
         try:
-            _move_to_launcher_group(home, lambda: limit_rights.find_cluster_pids(os.getpid(), self._agents_directory))
+            _move_to_launcher_cgroup(home, lambda: limit_rights.find_cluster_pids(os.getpid(), self._agents_directory))
             yield from self._enable_controllers(home, {controller for _, controller in possible})
         except OSError as error:
             cause = f"the kernel refuses {error.filename}: {error.strerror}"
-            found = LimitObstacle(cause=cause, remedy="start the cluster in a new control group of its own")
+            found = CgroupLimitProblem(cause=cause, remedy="start the cluster in a new control group of its own")
             yield from (str(build_limit_warning(*each, found, if_started_here=False)) for each in possible)
             return
         # Later, a new limit replaces the members anyway.
         if not self._has_prepared_once:
-            yield from map(str, limit_rights.find_missing_limits(spec, rights, self._agents_directory))
+            yield from map(str, limit_rights.find_unapplied_limits(spec, rights, self._agents_directory))
 
     def _enable_controllers(self, home: Path, controllers: Collection[CgroupController]) -> Iterator[str]:
         """Enable controllers for the members' cgroups, and reapply the limits of the cgroups that exist."""
         file = home / "cgroup.subtree_control"
-        new = [each for each in controllers if each not in control_groups.read_words(file)]
+        new = [each for each in controllers if each not in control_groups.read_control_file_words(file)]
         if new:
             control_groups.write_control_file(file, " ".join(f"+{each}" for each in new))
         self._enabled_controllers.update(controllers)
         groups = MemberCgroups(self._agents_directory)
         if not self._has_prepared_once:
-            groups.remove_empty_groups()
-        existing = list(groups.iter_groups())
+            groups.remove_empty_cgroups()
+        existing = list(groups.iter_cgroups())
         for group, limits in existing:
             # Its member may end at this moment.
             with contextlib.suppress(FileNotFoundError):
@@ -117,12 +117,12 @@ class MemberLimits:
         out: newer versions of systemd move the process there only after they have started it in the service's group.
         """
         own = control_groups.find_process_cgroup(os.getpid())
-        if own is None or own.name != LAUNCHER_GROUP:
+        if own is None or own.name != LAUNCHER_CGROUP_NAME:
             return
         from quaestor_actors.adapters.members.limit_rights import is_service_main_process  # noqa: PLC0415
 
         groups = MemberCgroups(self._agents_directory)
-        groups.remove_empty_groups()
+        groups.remove_empty_cgroups()
         if not is_service_main_process(os.getpid()):
             return
         try:
@@ -134,20 +134,20 @@ class MemberLimits:
                 f"the service cannot start again while members keep running: {error.strerror}: {error.filename}"
             )
             return
-        if any(groups.iter_groups()):
+        if any(groups.iter_cgroups()):
             self._print_line("the members that keep running have no limits until the service starts again")
 
 
-def _move_to_launcher_group(home: Path, list_own_processes: Callable[[], Collection[int]]) -> None:
+def _move_to_launcher_cgroup(home: Path, list_own_processes: Callable[[], Collection[int]]) -> None:
     """Move the cluster's processes from a cgroup into the launcher's child cgroup.
 
     Raises:
         OSError: the kernel refuses it.
     """
-    (home / LAUNCHER_GROUP).mkdir(exist_ok=True)
-    for _ in range(MAX_MOVE_ATTEMPTS):
+    (home / LAUNCHER_CGROUP_NAME).mkdir(exist_ok=True)
+    for _ in range(MAX_CGROUP_MOVE_PASSES):
         if not (pids := list_own_processes()):
             return
         for pid in pids:
             with contextlib.suppress(ProcessLookupError):
-                control_groups.write_control_file(home / LAUNCHER_GROUP / "cgroup.procs", str(pid))
+                control_groups.write_control_file(home / LAUNCHER_CGROUP_NAME / "cgroup.procs", str(pid))

@@ -8,7 +8,14 @@ import shutil
 import time
 
 from quaestor_actors.actors.messages.launcher import TreeChanged
-from quaestor_actors.actors.messages.view import ActorView, AgentView, HostView, LocationView, MemberView, RegistryView
+from quaestor_actors.actors.messages.view import (
+    ActorView,
+    AgentView,
+    HostView,
+    LocationUpdateView,
+    MemberView,
+    RegistryView,
+)
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.core.changes.plan import ChangePlan
 from quaestor_actors.core.event import EventKind
@@ -23,7 +30,7 @@ from quaestor_actors.core.states import (
 from quaestor_actors.daemon.launcher.console import Console, ConsoleLine, TextConsole
 from quaestor_actors.transport.running_clusters import format_command
 
-_CLEAR_LINE = "\r\x1b[K"
+_CLEAR_LINE_SEQUENCE = "\r\x1b[K"
 
 
 class Narrator:
@@ -39,10 +46,10 @@ class Narrator:
         self._registry_state = ""
         self._expected_members = _list_member_names(spec)
         self._are_all_serving = False
-        self._has_served = False
+        self._has_printed_all_serving = False
         self._agents: dict[str, AgentView] = {}
         self._members: dict[str, MemberView] = {}
-        self._shows_progress = False
+        self._has_progress_line = False
         """Whether the terminal's last line is a progress line, which the next output replaces."""
 
     def say(self, text: str) -> None:
@@ -70,7 +77,7 @@ class Narrator:
             self._print_registry(change.registry)
         for host in change.hosts:
             self._print_host(host)
-        self._report_when_all_serve()
+        self._print_once_all_members_serve()
 
     def reloaded(self, spec: ClusterSpec, plan: ChangePlan) -> None:
         """Print what a newly loaded configuration changes, or why it was refused."""
@@ -93,26 +100,26 @@ class Narrator:
             return
         # Only a stop on a terminal needs these modules, and each actor would carry them.
         from quaestor_actors.operations.views.text import escape_unprintable, truncate  # noqa: PLC0415
-        from quaestor_actors.operations.waiting.goals import find_shutdown_blockers, name_first_blocker  # noqa: PLC0415
+        from quaestor_actors.operations.waiting.goals import find_shutdown_blockers, summarise_blocker_names  # noqa: PLC0415
 
         blockers = find_shutdown_blockers(self._members.values(), self._agents, time.time())
         if blockers:
             # A narrow terminal cuts the end.
-            text = f"waiting for {name_first_blocker(blockers)}; Ctrl+C again kills members at once"
+            text = f"waiting for {summarise_blocker_names(blockers)}; Ctrl+C again kills members at once"
             text += f"; {blockers[0].next_step}" if blockers[0].next_step else ""
         else:
             text = f"{left_s:.0f} s left: waiting for the actors to end"
         # A character in the last column would wrap the line.
-        self._replace_progress(truncate(escape_unprintable(text), shutil.get_terminal_size().columns - 1))
+        self._replace_progress_line(truncate(escape_unprintable(text), shutil.get_terminal_size().columns - 1))
 
-    def _replace_progress(self, text: str) -> None:
+    def _replace_progress_line(self, text: str) -> None:
         """Replace the progress line on the terminal, or remove it if the text is empty."""
-        if self._terminal is None or not (text or self._shows_progress):
+        if self._terminal is None or not (text or self._has_progress_line):
             return
-        self._shows_progress = bool(text)
+        self._has_progress_line = bool(text)
         # A closed terminal must not end the launcher.
         with contextlib.suppress(OSError):
-            self._terminal.write(f"{_CLEAR_LINE}{text}")
+            self._terminal.write(f"{_CLEAR_LINE_SEQUENCE}{text}")
             self._terminal.flush()
 
     def _print_agent(self, agent: AgentView) -> None:
@@ -149,7 +156,7 @@ class Narrator:
             reason=member.reason,
         )
 
-    def _print_location(self, location: LocationView) -> None:
+    def _print_location(self, location: LocationUpdateView) -> None:
         self._print(
             EventKind.LOCATION,
             "balancer",
@@ -202,26 +209,26 @@ class Narrator:
             reason=host.reason,
         )
 
-    def _report_when_all_serve(self) -> None:
+    def _print_once_all_members_serve(self) -> None:
         states = [self._printed_states.get(name, ("", 0))[0] for name in self._expected_members]
         serving, done = states.count(MemberState.SERVING), states.count(AgentPhase.DONE)
         complete = bool(states) and serving + done == len(states)
         if complete and not self._are_all_serving:
-            base = runtime_directory.find_base_directory(os.environ)
+            base = runtime_directory.find_runtime_base_directory(os.environ)
             end = (
                 "Ctrl+C stops" if self._terminal is not None else f"`{format_command('down', base, self._name)}` stops"
             )
             hint = f"; `{format_command('status', base, self._name)}` shows them, {end} them"
-            hint = "" if self._has_served else hint
-            self._has_served = True
+            hint = "" if self._has_printed_all_serving else hint
+            self._has_printed_all_serving = True
             all_of_them = f"{serving} of {len(states)} members serve, the work of the others is done"
             self.say(f"{all_of_them if done else f'all {serving} members serve'}{hint}")
         self._are_all_serving = complete
 
     def _print(self, kind: EventKind, who: str, state: str, text: str, **facts: object) -> None:
-        self._replace_progress("")
+        self._replace_progress_line("")
         facts = {"cluster": self._name, "kind": kind.value, **facts}
-        self._console(ConsoleLine(subject=who, state=state, text=text, facts=facts))
+        self._console(ConsoleLine(subject=who, state=state, text=text, json_fields=facts))
 
 
 def _list_member_names(spec: ClusterSpec) -> list[str]:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from quaestor_actors.actors.messages.configuration import ConfigurationWanted
+from quaestor_actors.actors.messages.configuration import ForwardConfigurationRequest
 from quaestor_actors.adapters.records import configuration_files
 from quaestor_actors.core.configuration import (
     CLUSTER_FILE,
@@ -24,16 +24,16 @@ from quaestor_actors.util.directory_names import read_symlinks
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LoadedRequest:
+class LoadedConfigurationRequest:
     """An operator's configuration request, with the specification that was read for it or the error."""
 
-    request_message: ConfigurationWanted
+    request_message: ForwardConfigurationRequest
     change_request: ChangeRequest
     spec: ClusterSpec | None = None
     """The specification that was read, or None if the configuration cannot be used."""
     refusal: str = ""
     """The readable reason why the configuration cannot be used."""
-    files: Mapping[Path, bytes] = field(default_factory=dict)
+    received_files: Mapping[Path, bytes] = field(default_factory=dict)
     """The contents of the configuration files that were received from another host, by path."""
 
     def write_files(self) -> str:
@@ -42,9 +42,11 @@ class LoadedRequest:
         The result is empty if there was no error.
         """
         try:
-            if self.files:
+            if self.received_files:
                 bounded.write_with_timeout(
-                    next(iter(self.files)).parent, configuration_files.write_configuration_files, self.files
+                    next(iter(self.received_files)).parent,
+                    configuration_files.write_configuration_files,
+                    self.received_files,
                 )
         except OperationError as error:
             return str(error)
@@ -53,14 +55,14 @@ class LoadedRequest:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _PendingRequestRead:
-    request_message: ConfigurationWanted
+    request_message: ForwardConfigurationRequest
     change_request: ChangeRequest
     watch: ConfigurationWatcher
     files: Mapping[Path, bytes] = field(default_factory=dict)
     """The received configuration files, which are written if the configuration turns out to be usable."""
 
 
-class RequestedChanges:
+class ConfigurationRequestReader:
     """Reads the configurations that operators have requested, in the background.
 
     Each is read separately, so none disturbs another.
@@ -83,7 +85,10 @@ class RequestedChanges:
         return tuple(fd for reading in self._pending_reads for fd in reading.watch.fds)
 
     def begin_read(
-        self, request_message: ConfigurationWanted, change_request: ChangeRequest, previous: Configuration | None
+        self,
+        request_message: ForwardConfigurationRequest,
+        change_request: ChangeRequest,
+        previous: Configuration | None,
     ) -> None:
         """Start reading the configuration that an operator's request asks for.
 
@@ -99,13 +104,13 @@ class RequestedChanges:
             raise OperationError("this cluster was started from Python, and has no configuration files")
         request = request_message.request
         own = self._source.files
-        files = bounded.read_with_timeout(own[0], _merge_carried_files, request.files, own) if request.files else {}
+        files = bounded.read_with_timeout(own[0], _merge_received_files, request.files, own) if request.files else {}
         if files:
             directory = self._source.files[0].parent
             contents = {str(file): content for file, content in files.items()}
             previous = Configuration(files=contents, folder=str(directory), links=read_symlinks(directory))
         watch = ConfigurationWatcher(self._source, _discard_line if request.only_plans else self._print_line)
-        if not watch.begin_read(f"{change_request.how} by {change_request.by}", previous):
+        if not watch.begin_read(f"{change_request.origin_description} by {change_request.requested_by}", previous):
             raise OperationError(watch.refusal)
         self._pending_reads.append(
             _PendingRequestRead(
@@ -113,7 +118,9 @@ class RequestedChanges:
             )
         )
 
-    def collect_loaded_requests(self, get_running_spec: Callable[[], ClusterSpec]) -> Iterator[LoadedRequest]:
+    def collect_loaded_requests(
+        self, get_running_spec: Callable[[], ClusterSpec]
+    ) -> Iterator[LoadedConfigurationRequest]:
         """Yield the operators' requests whose configurations have finished being read.
 
         Args:
@@ -124,14 +131,14 @@ class RequestedChanges:
             spec = reading.watch.finish_read(get_running_spec())
             refusal = reading.watch.refusal if spec is None else ""
             if reading.files and spec is not None and spec.origin is not None:
-                refusal = _check_carried_files(reading.files, spec.origin)
+                refusal = _check_received_files(reading.files, spec.origin)
             spec = None if refusal else spec
-            yield LoadedRequest(
+            yield LoadedConfigurationRequest(
                 request_message=reading.request_message,
                 change_request=reading.change_request,
                 spec=spec,
                 refusal=refusal,
-                files=reading.files,
+                received_files=reading.files,
             )
 
     def cancel_reads(self) -> None:
@@ -141,7 +148,7 @@ class RequestedChanges:
         self._pending_reads.clear()
 
 
-def _merge_carried_files(carried: tuple[tuple[str, bytes], ...], own: tuple[Path, ...]) -> dict[Path, bytes]:
+def _merge_received_files(carried: tuple[tuple[str, bytes], ...], own: tuple[Path, ...]) -> dict[Path, bytes]:
     """Merge the configuration files received from another host with this host's own, and return them all.
 
     The result has the contents by path, with the main file first. Nothing is written.
@@ -175,7 +182,7 @@ def _merge_carried_files(carried: tuple[tuple[str, bytes], ...], own: tuple[Path
     return placed | {own[0].parent / name: content for name, content in included.items()}
 
 
-def _check_carried_files(placed: Mapping[Path, bytes], read: Configuration) -> str:
+def _check_received_files(placed: Mapping[Path, bytes], read: Configuration) -> str:
     """Return an error if the received files give this host another configuration than the sender has.
 
     Otherwise the result is empty.

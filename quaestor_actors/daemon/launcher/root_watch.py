@@ -13,7 +13,7 @@ from quaestor_actors.actors.messages.supervision import ActorCrashed
 from quaestor_actors.adapters.members.processes import read_activity
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.tree import root_liveness
-from quaestor_actors.core.tree.hang_detection import MIN_AWAKE_SHARE
+from quaestor_actors.core.tree.hang_detection import MIN_RUNNABLE_TIME_FRACTION
 from quaestor_actors.core.tree.readiness import TreeLost
 from quaestor_actors.daemon.launcher.actor_tree import ActorTree
 from quaestor_actors.daemon.launcher.event_source import EventSource
@@ -32,7 +32,7 @@ class RootLivenessWatch:
             send_ping: asks it for a sign of life, and does not wait for the answer.
         """
         self._process = process
-        self._awake_s = 0.0
+        self._last_busy_time_s = 0.0
         self._send_ping = send_ping
         self._liveness = root_liveness.create_root_liveness(agents, time.monotonic())
         self._crash_reason: str | None = None
@@ -59,23 +59,23 @@ class RootLivenessWatch:
         if self._crash_reason is None and now >= self.wake_at:
             was_asked = self._liveness.is_answer_pending
             self._liveness = root_liveness.check_liveness(
-                self._liveness, now, is_busy=self._is_busy(now - self._liveness.checked_at)
+                self._liveness, now, is_busy=self._is_process_busy(now - self._liveness.checked_at)
             )
             if self._liveness.is_answer_pending and not was_asked:
                 self._send_ping()
         return "does not answer any more" if self._liveness.has_timed_out else self._crash_reason
 
-    def _is_busy(self, passed_s: float) -> bool:
+    def _is_process_busy(self, passed_s: float) -> bool:
         """Return whether the watched process has run since the last check, or is waiting for a CPU or a disk."""
         activity = read_activity(self._process)
         if activity is None:
             return False
-        before_s, self._awake_s = self._awake_s, activity.awake_s
+        before_s, self._last_busy_time_s = self._last_busy_time_s, activity.runnable_s
         # A wait for a disk in which it has never run may last for ever.
-        is_stuck = activity.is_blocked and self._awake_s == before_s
+        is_stuck = activity.is_waiting_for_disk and self._last_busy_time_s == before_s
         return (
             activity.is_waiting_for_cpu_or_disk and not is_stuck
-        ) or self._awake_s - before_s >= MIN_AWAKE_SHARE * passed_s
+        ) or self._last_busy_time_s - before_s >= MIN_RUNNABLE_TIME_FRACTION * passed_s
 
 
 class AdminLivenessWatch(RootLivenessWatch):
@@ -92,7 +92,7 @@ class AdminLivenessWatch(RootLivenessWatch):
 
     def check_for_failure(self) -> str | None:
         """Check the administrator's liveness if due, and return why the tree must be replaced, or None."""
-        if not self._tree.awaits_admin:
+        if not self._tree.is_admin_ping_pending:
             self.record_message()
         return super().check_for_failure()
 
@@ -118,14 +118,14 @@ class TreeWatch:
         """
         for name, watch in (("root actor", self._root), ("actor system", self._admin)):
             if (failure := watch.check_for_failure()) is not None:
-                return TreeLost(what=name, how=failure)
-        fds = (signal_fd, *self._tree.fds, *(fd for source in sources for fd in source.fds))
+                return TreeLost(component_name=name, end_description=failure)
+        fds = (signal_fd, *self._tree.process_pidfds, *(fd for source in sources for fd in source.fds))
         wake_at = min([self._root.wake_at, *(at for source in sources if (at := source.wake_at) is not None)])
         event = self._tree.connection.receive(max(0.0, wake_at - time.monotonic()), watch_fds=fds)
         match event:
             case ReadyFds(fds=ready):
                 if (process := self._tree.find_ended_process(ready)) is not None:
-                    return TreeLost(what=process)
+                    return TreeLost(component_name=process)
             case ActorCrashed(reason=reason):
                 self._root.record_crash(reason)
             case _ if event is not None:

@@ -16,12 +16,12 @@ from pathlib import Path
 from quaestor_actors.adapters.machine import disk_errors
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.runtime_directory import (
-    ADMIN_PID_NAME,
+    ACTOR_SYSTEM_FILE_NAME,
+    ACTOR_SYSTEM_PID_FILE_NAME,
     LOCK_FILE_NAME,
-    LOGS_ERROR_NAME,
-    SYSTEM_FILE_NAME,
+    LOG_DIRECTORY_ERROR_FILE_NAME,
+    ActorSystemRecord,
     LauncherLock,
-    SystemRecord,
     serialize_system_record,
 )
 from quaestor_actors.daemon.launcher.event_source import EventSource
@@ -31,8 +31,8 @@ from quaestor_actors.util.atomic_file import write_atomically
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.mounts import is_on_root_disk
 
-CHECK_INTERVAL_S = 1.0
-RETRY_S = 1.0
+FILE_CHECK_INTERVAL_S = 1.0
+WRITE_RETRY_INTERVAL_S = 1.0
 DISK_CHECK_INTERVAL_S = 3.0
 
 
@@ -65,13 +65,13 @@ class RuntimeFiles(EventSource):
         self._print_line = print_line
         self._directories = tuple(directories)
         self._log_directory = logs
-        self._has_logs = True
+        self._has_log_directory = True
         self._lock = lock
         self._contents_by_name: dict[str, bytes] = {}
         self._damage_checks: dict[str, Callable[[bytes], bool]] = {}
         self._verified_stats: dict[str, tuple[int, int, int]] = {}
         """The inode, size and change time of each file when its content was last verified."""
-        self._next_check_at = time.monotonic() + CHECK_INTERVAL_S
+        self._next_check_at = time.monotonic() + FILE_CHECK_INTERVAL_S
         self._next_disk_check_at = 0.0
         self._disk_errors: list[str] = []
         self.retry_at: float | None = None
@@ -90,7 +90,7 @@ class RuntimeFiles(EventSource):
             OperationError: the lock's file cannot be written.
         """
         self._lock = LauncherLock(self._directory, cluster)
-        self._next_check_at = time.monotonic() + CHECK_INTERVAL_S
+        self._next_check_at = time.monotonic() + FILE_CHECK_INTERVAL_S
 
     def tick(self) -> None:
         """Restore missing files."""
@@ -101,11 +101,13 @@ class RuntimeFiles(EventSource):
         if self._lock is not None:
             self._lock.release()
 
-    def publish(self, record: SystemRecord) -> None:
+    def publish_system_record(self, record: ActorSystemRecord) -> None:
         """Write the file that tells commands how to reach the actor tree, retrying later if that fails."""
-        self.add(SYSTEM_FILE_NAME, serialize_system_record(record))
+        self.write_and_maintain(ACTOR_SYSTEM_FILE_NAME, serialize_system_record(record))
 
-    def add(self, name: str, content: bytes, *, is_damaged: Callable[[bytes], bool] = lambda _: True) -> None:
+    def write_and_maintain(
+        self, name: str, content: bytes, *, is_damaged: Callable[[bytes], bool] = lambda _: True
+    ) -> None:
         """Write a runtime file, and restore it from now on whenever it is removed or changed.
 
         A failed write is retried later.
@@ -118,7 +120,7 @@ class RuntimeFiles(EventSource):
         self._contents_by_name[name] = content
         self._damage_checks[name] = is_damaged
         self._verified_stats.pop(name, None)
-        self._try_write_missing()
+        self._try_write_missing_files()
 
     def remove(self, name: str) -> None:
         """Remove a runtime file, unless another launcher has overwritten it."""
@@ -139,16 +141,18 @@ class RuntimeFiles(EventSource):
         now = time.monotonic()
         if now < self.wake_at:
             return
-        self._next_check_at = now + CHECK_INTERVAL_S
+        self._next_check_at = now + FILE_CHECK_INTERVAL_S
         missing, was_written = self._list_missing_paths(), self.retry_at is None
         if missing or not was_written:
-            self._try_write_missing()
+            self._try_write_missing_files()
         if missing and was_written and self.retry_at is None:
             self._print_line(f"restored after it was removed or changed: {', '.join(map(str, missing))}")
         # `_check_disks` reports a directory that does not answer.
         with suppress(UnresponsiveError):
             # The history may have created it again first.
-            if self._log_directory is not None and not (self._has_logs and paths.is_directory(self._log_directory)):
+            if self._log_directory is not None and not (
+                self._has_log_directory and paths.is_directory(self._log_directory)
+            ):
                 self._create_log_directory(self._log_directory)
         if now >= self._next_disk_check_at:
             self._next_disk_check_at = now + DISK_CHECK_INTERVAL_S
@@ -158,11 +162,11 @@ class RuntimeFiles(EventSource):
         try:
             bounded.write_with_timeout(logs, runtime_directory.make_private_directory, logs)
         except OperationError as error:
-            if self._has_logs:
+            if self._has_log_directory:
                 self._print_line(f"{error}; members are kept, and their output waits in memory")
-            self._has_logs = False
+            self._has_log_directory = False
         else:
-            self._has_logs = True
+            self._has_log_directory = True
             self._print_line(f"restored after it was missing: {logs}")
 
     def _check_disks(self) -> None:
@@ -175,9 +179,9 @@ class RuntimeFiles(EventSource):
                 )
         of_logs = next((each for each in self._disk_errors if str(self._log_directory) in each), "")
         if of_logs and not is_on_root_disk(str(self._log_directory)):
-            self.add(LOGS_ERROR_NAME, os.fsencode(of_logs))
+            self.write_and_maintain(LOG_DIRECTORY_ERROR_FILE_NAME, os.fsencode(of_logs))
         else:
-            self.remove(LOGS_ERROR_NAME)
+            self.remove(LOG_DIRECTORY_ERROR_FILE_NAME)
         if before and not self._disk_errors:
             self._print_line("the cluster's files can be written again")
 
@@ -185,12 +189,12 @@ class RuntimeFiles(EventSource):
         directories = [directory for directory in self._directories if not directory.is_dir()]
         if directories or self._is_lock_lost():
             return directories[:1] or [self._directory / LOCK_FILE_NAME]
-        return [self._directory / name for name in self._contents_by_name if not self._is_intact(name)]
+        return [self._directory / name for name in self._contents_by_name if not self._is_file_intact(name)]
 
     def _is_lock_lost(self) -> bool:
-        return self._lock is not None and self._lock.is_lost()
+        return self._lock is not None and self._lock.is_lock_file_gone()
 
-    def _is_intact(self, name: str) -> bool:
+    def _is_file_intact(self, name: str) -> bool:
         path = self._directory / name
         status = _read_stat_signature(path)
         if status is not None and status == self._verified_stats.get(name):
@@ -203,38 +207,40 @@ class RuntimeFiles(EventSource):
             self._verified_stats[name] = status
         return is_intact
 
-    def _try_write_missing(self) -> None:
+    def _try_write_missing_files(self) -> None:
         try:
-            self._write_missing()
+            self._write_missing_files()
         except (OSError, OperationError, ConflictError) as error:
-            self._check_owner()
+            self._check_for_other_launcher()
             if self.retry_at is None:
                 reason = f"cannot write {self._directory}: {error.strerror}" if isinstance(error, OSError) else error
                 self._print_line(
                     f"{reason}; members are kept, but commands do not find this cluster until this is corrected"
                 )
-            self.retry_at = time.monotonic() + RETRY_S
+            self.retry_at = time.monotonic() + WRITE_RETRY_INTERVAL_S
             return
         if self.retry_at is not None:
             self._print_line("commands find this cluster again")
         self.retry_at = None
 
-    def _write_missing(self) -> None:
+    def _write_missing_files(self) -> None:
         for directory in self._directories:
             runtime_directory.make_private_directory(directory)
-        if self._lock is not None and self._lock.is_lost():
+        if self._lock is not None and self._lock.is_lock_file_gone():
             self._lock.renew()
         # The pid comes last: a command that finds it finds the other files, too.
-        for name in sorted(self._contents_by_name, key=ADMIN_PID_NAME.__eq__):
-            if not self._is_intact(name):
+        for name in sorted(self._contents_by_name, key=ACTOR_SYSTEM_PID_FILE_NAME.__eq__):
+            if not self._is_file_intact(name):
                 write_atomically(self._directory / name, self._contents_by_name[name])
 
-    def _check_owner(self) -> None:
+    def _check_for_other_launcher(self) -> None:
         """Raise a ConflictError if another launcher has taken the runtime directory and runs the cluster."""
         if not self._is_lock_lost():
             return
-        is_alive = runtime_directory.find_running_admin(self._directory) is not None
-        if is_alive and _read_content(self._directory / ADMIN_PID_NAME) != self._contents_by_name.get(ADMIN_PID_NAME):
+        is_alive = runtime_directory.find_running_actor_system(self._directory) is not None
+        if is_alive and _read_content(self._directory / ACTOR_SYSTEM_PID_FILE_NAME) != self._contents_by_name.get(
+            ACTOR_SYSTEM_PID_FILE_NAME
+        ):
             raise ConflictError(
                 f"another launcher (pid {runtime_directory.find_launcher_pid(self._directory)}) runs this "
                 "cluster since "

@@ -15,7 +15,7 @@ from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.daemon.launcher.runtime_files import RuntimeFiles
 from quaestor_actors.util.json_types import Json, JsonObject
 
-FILE_NAME = "scaled.json"
+SCALE_FILE_NAME = "scaled.json"
 
 
 class _ScaledCounts(TypedDict):
@@ -42,7 +42,7 @@ def load_scaling(directory: Path) -> Callable[[ClusterSpec], ClusterSpec]:
 
     The counts hold until the configuration is read again. So they do not count if it has changed meanwhile.
     """
-    document = _read_and_delete(directory / FILE_NAME)
+    document = _read_and_delete(directory / SCALE_FILE_NAME)
     parts: list[JsonObject] = []
     if isinstance(document, dict) and document.get("boot") == read_boot_id():
         parts = [each for each in (document, document.get("former")) if isinstance(each, dict)]
@@ -63,16 +63,16 @@ def save_scaling(spec: ClusterSpec, change: ConfigurationChange | None, files: R
     """
     previous = None if change is None else change.previous_spec
     if spec.scaled or (previous is not None and previous.scaled):
-        current = _collect_counts(spec)
+        current = _collect_scaled_member_counts(spec)
         document = _ScaleDocument(boot=read_boot_id(), digest=current["digest"], counts=current["counts"])
         if previous is not None:
-            document["former"] = _collect_counts(previous)
-        files.add(FILE_NAME, json.dumps(document).encode())
+            document["former"] = _collect_scaled_member_counts(previous)
+        files.write_and_maintain(SCALE_FILE_NAME, json.dumps(document).encode())
     else:
-        files.remove(FILE_NAME)
+        files.remove(SCALE_FILE_NAME)
 
 
-def _collect_counts(spec: ClusterSpec) -> _ScaledCounts:
+def _collect_scaled_member_counts(spec: ClusterSpec) -> _ScaledCounts:
     by_hand = dict(spec.scaled)
     counts = {agent.agent_type: agent.process_count for agent in spec.agents if agent.agent_type in by_hand}
     return {"digest": spec.digest, "counts": counts}

@@ -10,16 +10,16 @@ from collections.abc import Callable, Mapping
 from typing import assert_never
 
 from quaestor_actors.actors.messages.launcher import TreeChanged
-from quaestor_actors.actors.messages.view import UNKNOWN
+from quaestor_actors.actors.messages.view import UNKNOWN_MEMBER_STATE
 from quaestor_actors.adapters.machine.systemd import SystemdNotifier
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.states import ActorState, MemberState
 from quaestor_actors.core.tree import readiness
 from quaestor_actors.daemon.launcher.event_source import EventSource
-from quaestor_actors.daemon.root.child_plans import BALANCER
+from quaestor_actors.daemon.root.child_plans import BALANCER_ACTOR_NAME
 
 
-class ServiceManager(EventSource):
+class ServiceManagerNotifier(EventSource):
     """Sends the cluster's readiness, status and watchdog pings to systemd.
 
     Without systemd it sends nothing.
@@ -79,19 +79,21 @@ class ServiceManager(EventSource):
                 case _:
                     assert_never(effect)
 
-    def handle_change(self, change: TreeChanged) -> None:
+    def handle_tree_change(self, change: TreeChanged) -> None:
         """Update the cluster's readiness with a change of members, agents or actors that the root reported."""
         self.handle_event(readiness.RootAnswered())
-        if any(actor.name == BALANCER and actor.state == ActorState.RUNNING for actor in change.actors):
-            self.handle_event(readiness.BalancerListens())
+        if any(actor.name == BALANCER_ACTOR_NAME and actor.state == ActorState.RUNNING for actor in change.actors):
+            self.handle_event(readiness.BalancerStarted())
         if change.agents:
             self.handle_event(
-                readiness.AgentsChanged(is_waiting={each.agent: bool(each.waits_for) for each in change.agents})
+                readiness.AgentWaitStatesChanged(
+                    is_waiting={each.agent: bool(each.waits_for) for each in change.agents}
+                )
             )
         if change.members:
             # For the manager, a member whose state is unknown does not serve yet.
             states = {
-                each.member: MemberState.PENDING if each.state == UNKNOWN else MemberState(each.state)
+                each.member: MemberState.PENDING if each.state == UNKNOWN_MEMBER_STATE else MemberState(each.state)
                 for each in change.members
             }
             completed = frozenset(each.member for each in change.members if each.completed)

@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from quaestor_actors.adapters.machine import systemd
-from quaestor_actors.core.member.limits import LAUNCHER_GROUP
+from quaestor_actors.core.member.limits import LAUNCHER_CGROUP_NAME
 
 
-def find_start_command(launcher_pid: int) -> str | None:
+def find_systemctl_start_command(launcher_pid: int) -> str | None:
     """Return the `systemctl` command that starts a launcher's service, or None if it has no service.
 
     The result is also None if the launcher has ended.
@@ -19,10 +19,10 @@ def find_start_command(launcher_pid: int) -> str | None:
         environ = systemd.read_process_environment(launcher_pid)
     except OSError:
         return None
-    return build_start_command(cgroups, environ, launcher_pid)
+    return build_systemctl_start_command(cgroups, environ, launcher_pid)
 
 
-def build_start_command(cgroups: str, environ: Mapping[str, str], launcher_pid: int) -> str | None:
+def build_systemctl_start_command(cgroups: str, environ: Mapping[str, str], launcher_pid: int) -> str | None:
     """Build the `systemctl` command that starts a process's service, or None if systemd did not start it.
 
     A process that the service has started in turn does not count.
@@ -35,10 +35,12 @@ def build_start_command(cgroups: str, environ: Mapping[str, str], launcher_pid: 
     if not systemd.is_started_by_systemd(launcher_pid, environ):
         return None
     paths = (
-        line.split(":", 2)[2].removesuffix(f"/{LAUNCHER_GROUP}") for line in cgroups.splitlines() if line.count(":") > 1
+        line.split(":", 2)[2].removesuffix(f"/{LAUNCHER_CGROUP_NAME}")
+        for line in cgroups.splitlines()
+        if line.count(":") > 1
     )
-    found = next((path for path in paths if path.endswith(".service")), None)
-    if found is None:
+    unit_path = next((path for path in paths if path.endswith(".service")), None)
+    if unit_path is None:
         return None
-    per_user = " --user" if "/user@" in found.rpartition("/")[0] else ""
-    return f"systemctl{per_user} start {found.rpartition('/')[2].removesuffix('.service')}"
+    per_user = " --user" if "/user@" in unit_path.rpartition("/")[0] else ""
+    return f"systemctl{per_user} start {unit_path.rpartition('/')[2].removesuffix('.service')}"

@@ -73,7 +73,7 @@ class SignalPipe:
         return {signal.Signals(number) for number in numbers}
 
 
-class Terminal:
+class LauncherTerminal:
     """Detects that the terminal from which the launcher was started has been closed.
 
     It checks the terminal of standard error, if there is one.

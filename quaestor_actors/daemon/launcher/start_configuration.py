@@ -15,17 +15,17 @@ from pathlib import Path
 
 from quaestor_actors.adapters.machine.file_writers import FileWriteDetector
 from quaestor_actors.adapters.records import history, kept_secrets, runtime_directory
-from quaestor_actors.adapters.records.launchers import STANDALONE_BALANCER_NAME
+from quaestor_actors.adapters.records.launchers import STANDALONE_BALANCER_PATTERN
 from quaestor_actors.core.changes import unfinished_files
 from quaestor_actors.core.changes.plan import has_no_new_missing_prerequisite
 from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE, Configuration, normalize_file_name
-from quaestor_actors.daemon.launcher.listening_ports import check_new_ports
+from quaestor_actors.daemon.launcher.listening_ports import check_new_balancer_ports
 from quaestor_actors.errors import ConfigError, ConflictError, OperationError
 from quaestor_actors.operations.queries.configuration import ConfigurationReader, ConfigurationReading
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.directory_names import build_stable_path, find_current_directory
 
-WRITER_WAIT_S = 30.0
+OPEN_CONFIG_FILE_TIMEOUT_S = 30.0
 """The seconds that a launcher waits for a configuration file that is still being written.
 
 It waits only if it has no configuration in force.
@@ -37,7 +37,7 @@ _POLL_INTERVAL_S = 0.2
 class StartConfiguration:
     """The configuration with which a launcher starts."""
 
-    reading: ConfigurationReading
+    loaded_configuration: ConfigurationReading
     refusal: str = ""
     """The reason why the configuration files were refused, or empty if they are used."""
 
@@ -47,7 +47,7 @@ class LaunchCommand:
     """The settings of the CLI command that launches a cluster, from which its configuration is chosen."""
 
     read_configuration: Callable[..., ConfigurationReading]
-    """The function that reads the configuration, with the signature of `read_cluster`."""
+    """The function that reads the configuration, with the signature of `read_cluster_config`."""
     directory: Path | None
     """The configuration directory that the user named, or None for the default locations."""
     is_balancer: bool
@@ -65,33 +65,35 @@ class LaunchCommand:
             ConfigError: the files cannot be used, and no configuration of theirs is in force.
             OperationError: likewise, and a file is still being written.
         """
-        give_up_at = time.monotonic() + WRITER_WAIT_S
-        files, may_wait = _await_reading(reader), True
+        give_up_at = time.monotonic() + OPEN_CONFIG_FILE_TIMEOUT_S
+        files, may_wait = _wait_for_config_or_error(reader), True
         while True:
             open_file = self._find_unfinished_file(files)
-            in_force = self._read_in_force(files, is_unfinished=open_file is not None)
+            in_force = self._read_configuration_in_force(files, is_unfinished=open_file is not None)
             if in_force is None and open_file is not None:
                 self._wait_for_writer(open_file, give_up_at)
             elif in_force is None:
                 if isinstance(files, ConfigError):
                     raise files
-                return StartConfiguration(reading=files)
+                return StartConfiguration(loaded_configuration=files)
             elif open_file is not None:
-                return StartConfiguration(reading=in_force, refusal=unfinished_files.describe_open_file(open_file))
+                return StartConfiguration(
+                    loaded_configuration=in_force, refusal=unfinished_files.describe_open_file(open_file)
+                )
             elif isinstance(files, ConfigError):
-                return StartConfiguration(reading=in_force, refusal=str(files))
-            elif refusal := self._find_refusal(files, in_force):
-                return StartConfiguration(reading=in_force, refusal=refusal)
+                return StartConfiguration(loaded_configuration=in_force, refusal=str(files))
+            elif refusal := self._find_reason_to_refuse_files(files, in_force):
+                return StartConfiguration(loaded_configuration=in_force, refusal=refusal)
             elif may_wait and self._wait_for_removed_files(files, in_force):
                 may_wait = False
             else:
-                return StartConfiguration(reading=files)
+                return StartConfiguration(loaded_configuration=files)
             files = self._read_configuration(is_tolerant=True)
 
     def _read_configuration(
         self, *, is_tolerant: bool, previous: Configuration | None = None
     ) -> ConfigurationReading | ConfigError:
-        return _await_reading(
+        return _wait_for_config_or_error(
             ConfigurationReader(
                 partial(self.read_configuration, is_tolerant=is_tolerant, previous=previous), self.directory
             )
@@ -101,10 +103,10 @@ class LaunchCommand:
         read: Configuration | None = files.read if isinstance(files, ConfigError) else files.configuration
         if read is None:
             return None
-        self.writers.watch_files((*read.contents, *read.watched))
-        return self.writers.find_file_being_written(read.contents)
+        self.writers.watch_files((*read.contents_with_env_files, *read.watched))
+        return self.writers.find_file_being_written(read.contents_with_env_files)
 
-    def _read_in_force(
+    def _read_configuration_in_force(
         self, files: ConfigurationReading | ConfigError, *, is_unfinished: bool
     ) -> ConfigurationReading | None:
         """Load the configuration last in force for this directory, or return None if it is not needed.
@@ -121,7 +123,7 @@ class LaunchCommand:
         for name in (
             [files.spec.name] if isinstance(files, ConfigurationReading) and is_complete else self._list_clusters()
         ):
-            known = _find_in_force(name)
+            known = _find_configuration_in_force(name)
             if known is None or not _is_same_directory(known.folder, place):
                 continue
             if isinstance(files, ConfigurationReading) and is_complete and known.is_equivalent_to(files.configuration):
@@ -150,13 +152,13 @@ class LaunchCommand:
         """
         logs = runtime_directory.find_default_log_directory(os.environ, "any").parent
         try:
-            names = bounded.read_with_timeout(logs, _list_by_last_write, logs)
+            names = bounded.read_with_timeout(logs, _list_clusters_by_last_log_write, logs)
         except OSError:
             # Then there is no history, and the command reports the errors of the files.
             return []
-        return [name for name in names if bool(STANDALONE_BALANCER_NAME.fullmatch(name)) == self.is_balancer]
+        return [name for name in names if bool(STANDALONE_BALANCER_PATTERN.fullmatch(name)) == self.is_balancer]
 
-    def _find_refusal(self, files: ConfigurationReading, in_force: ConfigurationReading) -> str:
+    def _find_reason_to_refuse_files(self, files: ConfigurationReading, in_force: ConfigurationReading) -> str:
         """Return why a running cluster would refuse valid configuration files, or empty if it would not."""
         if self.directory is None and not _is_same_directory(files.configuration.folder, find_current_directory()):
             # These are the files of the sample.
@@ -172,7 +174,7 @@ class LaunchCommand:
         ):
             return str(strict)
         try:
-            check_new_ports(in_force.spec, files.spec)
+            check_new_balancer_ports(in_force.spec, files.spec)
         except (ConflictError, OperationError) as error:
             return str(error)
         return ""
@@ -183,7 +185,9 @@ class LaunchCommand:
             time.sleep(_POLL_INTERVAL_S)
             if not self.writers.is_open_for_writing(file):
                 return
-        raise OperationError(f"{file} is still being written after {WRITER_WAIT_S:g} s; start again when it is closed")
+        raise OperationError(
+            f"{file} is still being written after {OPEN_CONFIG_FILE_TIMEOUT_S:g} s; start again when it is closed"
+        )
 
     def _wait_for_removed_files(self, files: ConfigurationReading, in_force: ConfigurationReading) -> bool:
         """Wait for configuration files that were just removed to reappear, and return whether it had to wait."""
@@ -191,7 +195,9 @@ class LaunchCommand:
         removed = unfinished_files.find_removed_files(
             in_force.configuration, files.configuration, has_balancer=has_balancer
         )
-        wait_s = unfinished_files.REMOVAL_WAIT_S - min(map(_find_least_absence_s, removed), default=float("inf"))
+        wait_s = unfinished_files.FILE_REMOVAL_GRACE_S - min(
+            map(_estimate_missing_duration_s, removed), default=float("inf")
+        )
         if wait_s <= 0:
             return False
         self.warn(f"{removed[0]} was removed; waiting {wait_s:.0f} s in case it is written again")
@@ -201,21 +207,21 @@ class LaunchCommand:
         return True
 
 
-def _await_reading(reader: ConfigurationReader) -> ConfigurationReading | ConfigError:
+def _wait_for_config_or_error(reader: ConfigurationReader) -> ConfigurationReading | ConfigError:
     try:
         return reader.wait_for_result()
     except ConfigError as error:
         return error
 
 
-def _find_in_force(cluster: str) -> Configuration | None:
+def _find_configuration_in_force(cluster: str) -> Configuration | None:
     """Return the last configuration in force of a stopped cluster, with its secrets, or None.
 
     It is None if there is no such configuration, or if the cluster has a launcher.
     """
-    runtime = runtime_directory.find_base_directory(os.environ) / cluster
+    runtime = runtime_directory.find_runtime_base_directory(os.environ) / cluster
     logs = runtime_directory.find_default_log_directory(os.environ, cluster)
-    entry = history.HistoryStore(logs / history.HISTORY_DIRECTORY_NAME, runtime=runtime).read().in_force
+    entry = history.HistoryStore(logs / history.HISTORY_DIRECTORY_NAME, runtime=runtime).read().entry_in_force
     if entry is None or runtime_directory.find_launcher_pid(runtime) is not None:
         return None
     return kept_secrets.restore_secrets(
@@ -223,7 +229,7 @@ def _find_in_force(cluster: str) -> Configuration | None:
     )
 
 
-def _list_by_last_write(logs: Path) -> list[str]:
+def _list_clusters_by_last_log_write(logs: Path) -> list[str]:
     written: dict[str, float] = {}
     for file in logs.glob("*/*"):
         # A running cluster rotates its logs.
@@ -239,7 +245,7 @@ def _is_same_directory(known: str, place: Path) -> bool:
         return False
 
 
-def _find_least_absence_s(file: str) -> float:
+def _estimate_missing_duration_s(file: str) -> float:
     """Return a lower bound for the seconds that a file has been missing.
 
     It is the time since the last change of the file's directory.

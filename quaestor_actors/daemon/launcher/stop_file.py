@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
     from quaestor_actors.core.spec import AgentSpec
 
-FILE_NAME = "stops.json"
+STOP_FILE_NAME = "stops.json"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,7 +61,7 @@ def read_stop_records(directory: Path) -> dict[str, StopRecord]:
     An earlier version has left none.
     """
     try:
-        document = json.loads((directory / FILE_NAME).read_text(encoding="utf-8"))
+        document = json.loads((directory / STOP_FILE_NAME).read_text(encoding="utf-8"))
         return {str(agent): StopRecord(**record) for agent, record in document.items()}
     except (OSError, ValueError, TypeError, AttributeError):
         return {}

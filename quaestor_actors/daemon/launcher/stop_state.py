@@ -16,10 +16,10 @@ from quaestor_actors.daemon.launcher.callbacks import LauncherCallbacks
 from quaestor_actors.daemon.launcher.changes import ChangeRequest
 from quaestor_actors.daemon.launcher.deploys import DeployManager
 from quaestor_actors.daemon.launcher.event_source import EventSource
-from quaestor_actors.daemon.launcher.service_manager import ServiceManager
-from quaestor_actors.daemon.launcher.signals import SignalPipe, Terminal, reap_orphans
+from quaestor_actors.daemon.launcher.service_manager import ServiceManagerNotifier
+from quaestor_actors.daemon.launcher.signals import LauncherTerminal, SignalPipe, reap_orphans
 
-STOP_MARGIN_S = 15.0
+SHUTDOWN_MARGIN_S = 15.0
 """The extra seconds that the actor tree gets to stop before it is killed.
 
 They are added to the members' own deadline, and to the time that the tree needs for their number.
@@ -27,13 +27,13 @@ They are added to the members' own deadline, and to the time that the tree needs
 STOP_SIGNALS = frozenset({signal.SIGTERM, signal.SIGINT})
 
 
-class StopState(EventSource):
+class ClusterShutdownState(EventSource):
     """Tracks whether a cluster is shutting down, the deadline for that, and whether it has failed."""
 
     def __init__(
         self,
         deploys: DeployManager,
-        service_manager: ServiceManager,
+        service_manager: ServiceManagerNotifier,
         callbacks: LauncherCallbacks,
         send_to_root: Callable[[object], None],
     ) -> None:
@@ -44,78 +44,82 @@ class StopState(EventSource):
         self._service_manager = service_manager
         self._callbacks = callbacks
         self._send_to_root = send_to_root
-        self._deadline: float | None = None
+        self._shutdown_deadline: float | None = None
         """The monotonic time at which the actor tree is killed, or None if the cluster is not stopping."""
         self._has_received_signal = False
         """Whether a stop signal has been received, so that the next one kills the members at once."""
 
     @property
-    def has_begun(self) -> bool:
+    def is_stopping(self) -> bool:
         """Whether the cluster is stopping."""
-        return self._deadline is not None
+        return self._shutdown_deadline is not None
 
     @property
     def is_overdue(self) -> bool:
         """Whether the deadline for stopping the cluster has passed."""
-        return self._deadline is not None and time.monotonic() >= self._deadline
+        return self._shutdown_deadline is not None and time.monotonic() >= self._shutdown_deadline
 
     @property
     def wake_at(self) -> float | None:
         """The monotonic time by which the cluster must have stopped, or None if it is not stopping."""
-        return self._deadline
+        return self._shutdown_deadline
 
     def tick(self) -> None:
         """Report the seconds left until the shutdown deadline, if the cluster is stopping."""
-        if self._deadline is not None:
-            self._callbacks.on_waiting(self._deadline - time.monotonic())
+        if self._shutdown_deadline is not None:
+            self._callbacks.on_shutdown_wait(self._shutdown_deadline - time.monotonic())
 
-    def handle_signal(self, name: str) -> None:
+    def handle_stop_signal(self, name: str) -> None:
         """Stop the cluster gracefully at the first stop signal, and kill its members at the second."""
         is_repeated, self._has_received_signal = self._has_received_signal, True
         if is_repeated:
             self._shorten_deadline()
             self._callbacks.print_line(f"{name} again: killing members at once")
-        elif self.has_begun:
+        elif self.is_stopping:
             # One signal means an orderly stop. Its sender may not know that `quaestor down` has begun one.
             self._callbacks.print_line(f"{name}: stopping already; the next signal kills members at once")
             return
         else:
-            self._begin(f"{name}: stopping")
+            self._begin_shutdown(f"{name}: stopping")
         self._send_to_root(StopActor(force=is_repeated))
 
     def handle_cluster_ending(self, message: ClusterEnding) -> None:
         """Start the launcher's side of a cluster shutdown that the root actor has announced."""
         self.has_failed = self.has_failed or message.has_failed
-        if message.with_members:
-            self._deploys.edit_specs(plan.with_all_members_killed)
-        self._begin(message.reason)
+        if message.stops_all_members:
+            self._deploys.transform_specs(plan.with_all_members_killed)
+        self._begin_shutdown(message.reason)
         if message.force:
             self._shorten_deadline()
 
-    def _begin(self, reason: str) -> None:
+    def _begin_shutdown(self, reason: str) -> None:
         self._callbacks.print_line(reason)
-        self._deadline = time.monotonic() + STOP_MARGIN_S + readiness.compute_max_shutdown_s(self._deploys.running_spec)
+        self._shutdown_deadline = (
+            time.monotonic() + SHUTDOWN_MARGIN_S + readiness.compute_max_shutdown_s(self._deploys.running_spec)
+        )
         self._deploys.stop()
         self._service_manager.notify_stopping(reason)
 
     def _shorten_deadline(self) -> None:
         """Shorten the shutdown deadline to what the actors need, because the members are killed at once."""
-        self._deadline = time.monotonic() + STOP_MARGIN_S + readiness.compute_tree_stop_s(self._deploys.running_spec)
+        self._shutdown_deadline = (
+            time.monotonic() + SHUTDOWN_MARGIN_S + readiness.compute_tree_stop_s(self._deploys.running_spec)
+        )
 
 
 class SignalDispatcher:
     """Turns the signals of a launcher into a stop or a reload."""
 
-    def __init__(self, stop_state: StopState, deploys: DeployManager) -> None:
+    def __init__(self, stop_state: ClusterShutdownState, deploys: DeployManager) -> None:
         """Create the dispatcher, and record whether the launcher has a terminal.
 
         The meaning of SIGHUP depends on that.
         """
         self._stop_state = stop_state
         self._deploys = deploys
-        self._terminal = Terminal()
+        self._terminal = LauncherTerminal()
 
-    def handle_pending(self, pipe: SignalPipe) -> None:
+    def handle_pending_signals(self, pipe: SignalPipe) -> None:
         """Handle the signals that have arrived, and reap the orphaned processes that have ended."""
         numbers = pipe.read()
         reap_orphans()
@@ -123,12 +127,14 @@ class SignalDispatcher:
         if signal.SIGHUP in numbers and self._terminal.is_closed():
             stop_signals = stop_signals | {signal.SIGHUP}
         elif signal.SIGHUP in numbers:
-            self._deploys.begin_read("SIGHUP", ChangeRequest(by=find_user_name(), how="SIGHUP"))
+            self._deploys.begin_read(
+                "SIGHUP", ChangeRequest(requested_by=find_user_name(), origin_description="SIGHUP")
+            )
         if stop_signals:
-            self._stop_state.handle_signal(min(stop_signals).name)
+            self._stop_state.handle_stop_signal(min(stop_signals).name)
 
     def sleep(self, pipe: SignalPipe, delay_s: float) -> None:
         """Sleep until the time is over or a signal comes, and handle that signal."""
         ready, _, _ = select.select([pipe.fd], [], [], delay_s)
         if ready:
-            self.handle_pending(pipe)
+            self.handle_pending_signals(pipe)

@@ -7,11 +7,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 from quaestor_actors.adapters.machine.disk_errors import find_write_error
-from quaestor_actors.adapters.output.output_file import LOG_IN_MEMORY, OutputFile
+from quaestor_actors.adapters.output.output_file import LOG_IN_MEMORY_LABEL, MemberLogFile
 from quaestor_actors.adapters.output.rotation import LogRotationError
 from quaestor_actors.core.process_id import ProcessId
 
-MAX_BYTES = 10_000_000
+MAX_SYSTEM_LOG_BYTES = 10_000_000
 """The size in bytes above which the actors' log is rotated to `system.log.1`."""
 CHECK_INTERVAL_S = 1.0
 ROTATION_RETRY_S = 30.0
@@ -30,8 +30,8 @@ class SystemLog:
         `report` gets lines for the user.
         """
         self._path = path
-        self._file = OutputFile(path, admin)
-        self._report = report
+        self._file = MemberLogFile(path, admin)
+        self._print_line = report
         self._next_check_at = self._next_rotation_at = 0.0
         self._has_failed = False
 
@@ -43,16 +43,16 @@ class SystemLog:
         self._next_check_at = now + CHECK_INTERVAL_S
         try:
             problem = self._file.check_file()
-            if problem is not None and problem.label != LOG_IN_MEMORY:
-                self._report(f"{self._path} was removed or renamed, and is written again")
+            if problem is not None and problem.label != LOG_IN_MEMORY_LABEL:
+                self._print_line(f"{self._path} was removed or renamed, and is written again")
             if now >= self._next_rotation_at:
                 self._next_rotation_at = now + ROTATION_RETRY_S
-                self._file.rotate(max_bytes=MAX_BYTES, files=1)
+                self._file.rotate(max_bytes=MAX_SYSTEM_LOG_BYTES, files=1)
                 self._next_rotation_at, self._has_failed = now, False
         except LogRotationError as error:
             # For a full or broken disk, `RuntimeFiles` reports one error for all files.
             if not self._has_failed and not find_write_error(self._path.parent):
-                self._report(str(error))
+                self._print_line(str(error))
             self._has_failed = True
 
     def close(self) -> None:

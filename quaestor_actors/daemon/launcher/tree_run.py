@@ -8,7 +8,11 @@ from collections.abc import Callable
 
 from quaestor_actors.actors.messages.launcher import StartRoot
 from quaestor_actors.actors.messages.supervision import ActorIdentity, StopActor
-from quaestor_actors.adapters.records.runtime_directory import ADMIN_PID_NAME, SYSTEM_FILE_NAME, serialize_admin_process
+from quaestor_actors.adapters.records.runtime_directory import (
+    ACTOR_SYSTEM_FILE_NAME,
+    ACTOR_SYSTEM_PID_FILE_NAME,
+    serialize_actor_system_process,
+)
 from quaestor_actors.core.restart import Backoff
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.daemon.launcher.actor_tree import start_tree
@@ -20,15 +24,15 @@ from quaestor_actors.daemon.launcher.signals import reap_orphans
 from quaestor_actors.daemon.launcher.system_log import SystemLog
 from quaestor_actors.daemon.root.child_plans import preload_actor_modules
 
-TREE_LOSS_PERIOD_S = 60.0
-MAX_IMMEDIATE_RESTARTS = 5
+TREE_FAILURE_WINDOW_S = 60.0
+MAX_IMMEDIATE_TREE_RESTARTS = 5
 """The number of times that a failed actor tree is restarted without delay within the failure window.
 
 After that, the delays grow.
 
 There is no limit: no process is above the launcher, and members without a supervisor are the worst that can happen.
 """
-BACKOFF = Backoff(cap_s=5.0)
+TREE_RESTART_BACKOFF = Backoff(cap_s=5.0)
 
 
 class TreeRun:
@@ -43,7 +47,9 @@ class TreeRun:
         endpoint, logs = host.endpoint, host.directories.logs
         self._host = host
         self._port = endpoint.choose_admin_port()
-        self.tree = start_tree(host.admin_record, self._port, peers=endpoint.peers, host=endpoint.name, logs=logs)
+        self.tree = start_tree(
+            host.admin_record, self._port, peers=endpoint.peer_admin_addresses, host=endpoint.name, logs=logs
+        )
         self.log = SystemLog(host.directories.system_log, self.tree.admin_process, print_line)
 
     def start_root(self, start: StartRoot, *, agents: int, is_stopping: bool) -> TreeWatch:
@@ -54,22 +60,24 @@ class TreeRun:
             agents: the number of agents that the root supervises.
             is_stopping: whether the root only has to stop the cluster.
         """
-        self._host.files.add(ADMIN_PID_NAME, serialize_admin_process(self.tree.admin_process))
+        self._host.runtime_files.write_and_maintain(
+            ACTOR_SYSTEM_PID_FILE_NAME, serialize_actor_system_process(self.tree.admin_process)
+        )
         self.tree.start_root(start, *([StopActor()] if is_stopping else []))
         return TreeWatch(self.tree, agents=agents)
 
-    def publish(self, configuration_file: str | None) -> None:
+    def publish_root_address(self, configuration_file: str | None) -> None:
         """Write the file that tells commands how to reach the root actor, once the root is ready."""
         record = self._host.endpoint.build_system_record(
             self._port, self.tree.root_address, configuration=configuration_file, logs=self._host.directories.logs
         )
-        self._host.files.publish(record)
+        self._host.runtime_files.publish_system_record(record)
 
     def end(self, *, graceful: bool) -> None:
         """End the actor tree and remove its runtime files, but leave the members running."""
-        self._host.files.remove(SYSTEM_FILE_NAME)
+        self._host.runtime_files.remove(ACTOR_SYSTEM_FILE_NAME)
         self.tree.end(graceful=graceful)
-        self._host.files.remove(ADMIN_PID_NAME)
+        self._host.runtime_files.remove(ACTOR_SYSTEM_PID_FILE_NAME)
         reap_orphans()
         self.log.close()
         self.tree.connection.close()
@@ -84,8 +92,8 @@ class TreeRunner(EventSource):
         self._print_line = print_line
         self._current_run: TreeRun | None = None
         self._incarnation = 0
-        self._loss_times: list[float] = []
-        """The monotonic times at which the actor tree failed within the last `TREE_LOSS_PERIOD_S`."""
+        self._tree_failure_times: list[float] = []
+        """The monotonic times at which the actor tree failed within the last `TREE_FAILURE_WINDOW_S`."""
 
     def begin_run(self, spec: ClusterSpec) -> TreeRun:
         """Start the next actor system; `end_run` ends it.
@@ -100,7 +108,7 @@ class TreeRunner(EventSource):
         gc.collect()
         gc.freeze()
         gc.enable()
-        self._host.files.restore_if_due()
+        self._host.runtime_files.restore_if_due()
         self._current_run = TreeRun(self._host, self._print_line)
         return self._current_run
 
@@ -133,8 +141,8 @@ class TreeRunner(EventSource):
         if run is not None:
             run.end(graceful=graceful)
 
-    def record_loss(self) -> float:
+    def record_tree_failure(self) -> float:
         """Record that the actor tree has failed, and return the seconds to wait before restarting it."""
         now = time.monotonic()
-        self._loss_times = [*(at for at in self._loss_times if at > now - TREE_LOSS_PERIOD_S), now]
-        return BACKOFF.compute_delay_s(len(self._loss_times) - MAX_IMMEDIATE_RESTARTS)
+        self._tree_failure_times = [*(at for at in self._tree_failure_times if at > now - TREE_FAILURE_WINDOW_S), now]
+        return TREE_RESTART_BACKOFF.compute_delay_s(len(self._tree_failure_times) - MAX_IMMEDIATE_TREE_RESTARTS)

@@ -9,16 +9,16 @@ from typing import assert_never
 
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.children import ChildActors
-from quaestor_actors.actors.messages.agent import OpenAgent
+from quaestor_actors.actors.messages.agent import AgentDependenciesMet
 from quaestor_actors.core.agent.state import ReplaceAll
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.tree import cluster_agents
 from quaestor_actors.daemon.root.child_plans import format_supervisor_name
-from quaestor_actors.daemon.root.cluster_stop import ClusterStop
+from quaestor_actors.daemon.root.cluster_stop import ClusterStopper
 from quaestor_actors.daemon.root.user_actors import UserActorManager
 
 
-class AgentOrder:
+class AgentStartOrder:
     """Tracks each agent's state, and starts or restarts the agents that depend on it, or stops the cluster."""
 
     def __init__(
@@ -27,7 +27,7 @@ class AgentOrder:
         spec: ClusterSpec,
         children: ChildActors,
         user_actors: UserActorManager,
-        stop: ClusterStop,
+        stop: ClusterStopper,
     ) -> None:
         self._owner = owner
         self._children = children
@@ -46,17 +46,17 @@ class AgentOrder:
             match effect:
                 case cluster_agents.AllowAgentStart():
                     # A supervisor that is being created gets the same information in its first message.
-                    self._children.send(format_supervisor_name(effect.agent), OpenAgent())
+                    self._children.send(format_supervisor_name(effect.agent), AgentDependenciesMet())
                 case cluster_agents.RestartAgent():
                     self._owner.log.warning("%s: %s", effect.agent, effect.reason)
                     if not self._user_actors.restart_actor(effect.agent, effect.reason):
                         self._children.send(format_supervisor_name(effect.agent), ReplaceAll(reason=effect.reason))
                 case cluster_agents.StopWholeCluster():
-                    self._stop.stop_by_itself(effect.reason, has_failed=effect.is_failure)
+                    self._stop.stop_because_agents_ended(effect.reason, has_failed=effect.is_failure)
                 case _:
                     assert_never(effect)
 
-    def track_user_actors(self) -> None:
+    def apply_user_actor_states(self) -> None:
         """Feed the states of the user actors into the start order, as they send no reports of their own."""
         for report in self._user_actors.build_agent_reports(self.state):
             self.apply_event(report)

@@ -7,10 +7,10 @@ from typing import NamedTuple
 
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.core.changes import interim, late_runs, leaving, progress, scaling
-from quaestor_actors.core.changes.leaving import LeavingAgents
+from quaestor_actors.core.changes.leaving import RemovedAgents
 from quaestor_actors.core.changes.plan import ChangePlan, build_plan
 from quaestor_actors.core.changes.progress import ChangeProgress
-from quaestor_actors.core.changes.verdict import ChangeVerdict, ConfigurationChange, StepKind, edit_previous_spec
+from quaestor_actors.core.changes.verdict import ChangeStepKind, ChangeVerdict, ConfigurationChange, edit_previous_spec
 from quaestor_actors.core.member.state import TERMINAL_STATES
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
@@ -25,7 +25,7 @@ class PlannedScaling(NamedTuple):
     plan: ChangePlan
 
 
-class ChangeRunner:
+class ConfigurationChangeRunner:
     """Tracks the specification that the launcher wants, and the root's progress in rolling it out."""
 
     def __init__(
@@ -37,8 +37,8 @@ class ChangeRunner:
         """
         self.desired_spec = desired_spec
         self.progress: ChangeProgress | None = None
-        self._leaving_agents = LeavingAgents()
-        self.late_runs: late_runs.LateRuns = {}
+        self._agents_being_removed = RemovedAgents()
+        self.unfinished_one_off_runs: late_runs.UnfinishedOneOffSteps = {}
         self._apply_desired_spec(desired_spec, change, removed)
         self.hold_reasons = self._compute_hold_reasons(ClusterAgents())
         """The agents whose members must neither start nor be replaced yet, each with the reason."""
@@ -51,7 +51,9 @@ class ChangeRunner:
     @property
     def running_spec(self) -> ClusterSpec:
         """The specification that the cluster runs now."""
-        return late_runs.add_agents_to_spec(self._leaving_agents.add_jobs_to_spec(self._merged_spec), self.late_runs)
+        return late_runs.add_agents_to_spec(
+            self._agents_being_removed.add_jobs_to_spec(self._interim_spec), self.unfinished_one_off_runs
+        )
 
     def set_desired_spec(
         self, desired_spec: ClusterSpec, change: ConfigurationChange | None, cluster: ClusterAgents
@@ -61,22 +63,27 @@ class ChangeRunner:
         `cluster` has the agents' last reports.
         """
         if (before := self.progress) is not None and (change is None or change.number != before.change.number):
-            self.late_runs = {**self.late_runs, **late_runs.find_late_runs(before, self.desired_spec, cluster)}
-        self._apply_desired_spec(desired_spec, change, self.desired_spec.agents, self._merged_spec.agents)
+            self.unfinished_one_off_runs = {
+                **self.unfinished_one_off_runs,
+                **late_runs.find_unfinished_one_off_steps(before, self.desired_spec, cluster),
+            }
+        self._apply_desired_spec(desired_spec, change, self.desired_spec.agents, self._interim_spec.agents)
 
     def _apply_desired_spec(
         self, desired_spec: ClusterSpec, change: ConfigurationChange | None, *previous: Iterable[AgentSpec]
     ) -> None:
-        self.desired_spec, self._merged_spec = desired_spec, interim.build_interim_spec(desired_spec, change)
-        self.configured_agents = frozenset(agent.agent_type for agent in self._merged_spec.agents)
+        self.desired_spec, self._interim_spec = desired_spec, interim.build_interim_spec(desired_spec, change)
+        self.configured_agents = frozenset(agent.agent_type for agent in self._interim_spec.agents)
         """The names of the agents in the desired or the last good specification."""
-        self.progress = progress.sync_progress(self.progress, change, awaited_one_offs=tuple(sorted(self.late_runs)))
+        self.progress = progress.sync_progress(
+            self.progress, change, awaited_one_offs=tuple(sorted(self.unfinished_one_off_runs))
+        )
         last_good_agents = () if change is None or change.previous_spec is None else change.previous_spec.agents
         self.last_good_agents = interim.index_by_type(last_good_agents)
         """The agents of the last good specification by name, while a change is on trial."""
         for agents in (*previous, last_good_agents):
-            self._leaving_agents = leaving.update_leaving_agents(
-                self._leaving_agents, agents, self._merged_spec, desired_spec
+            self._agents_being_removed = leaving.update_removed_agents(
+                self._agents_being_removed, agents, self._interim_spec, desired_spec
             )
 
     def advance(
@@ -91,9 +98,11 @@ class ChangeRunner:
         after = self.progress = progress.advance_progress(before, cluster, agents, unplaced)
         if after is before:
             return set(), None
-        staged = (name for name in after.stages if after.get_agent_stage(name) != before.get_agent_stage(name))
-        released = (MemberName.parse(member).agent for member in after.released_members - before.released_members)
-        names = set(cluster.agents) if after.failure else {*staged, *released}
+        staged = (name for name in after.stage_by_agent if after.get_agent_stage(name) != before.get_agent_stage(name))
+        released = (
+            MemberName.parse(member).agent for member in after.early_stopped_members - before.early_stopped_members
+        )
+        names = set(cluster.agents) if after.failure_reason else {*staged, *released}
         return names, after.verdict if after.verdict != before.verdict else None
 
     def describe_step(self, change_number: int) -> str | None:
@@ -109,7 +118,7 @@ class ChangeRunner:
             if after.is_unknown and agent in self.last_good_agents:
                 return scaling.Unscalable(reason=f"the configuration on trial removes {agent}; abort it first")
             return after
-        if reason := self._explain_no_scaling(agent, count):
+        if reason := self._explain_scaling_refusal(agent, count):
             return scaling.Unscalable(reason=f"until the change is in force, {reason}")
         # During a change both configurations have the number, so added members start with the last good one.
         change = edit_previous_spec(self.change, lambda previous: scaling.scale_if_possible(previous, agent, count))
@@ -118,10 +127,10 @@ class ChangeRunner:
             old, new = self.desired_spec, after
         return PlannedScaling(desired_spec=after, change=change, plan=build_plan(old, new))
 
-    def _explain_no_scaling(self, agent: str, count: int) -> str | None:
+    def _explain_scaling_refusal(self, agent: str, count: int) -> str | None:
         """Return why the change in progress forbids scaling an agent, or None if it does not."""
         steps = () if self.change is None else self.change.steps
-        if any(step.kind is StepKind.RUN and agent in step.agents for step in steps):
+        if any(step.kind is ChangeStepKind.RUN and agent in step.agents for step in steps):
             return f"{agent} keeps its members, because the change needs its result"
         return (
             scaling.explain_scaling_refusal(self.last_good_agents[agent], count)
@@ -132,12 +141,17 @@ class ChangeRunner:
     def forget_finished_runs(self, cluster: ClusterAgents, members: Mapping[str, MemberView]) -> bool:
         """Forget the removed jobs and one-off steps whose last runs have ended, and return whether any have."""
         finished = {
-            job.agent_type for job in self._leaving_agents.jobs if _is_job_finished(job.agent_type, cluster, members)
+            job.agent_type
+            for job in self._agents_being_removed.jobs
+            if _is_job_finished(job.agent_type, cluster, members)
         }
         if finished:
-            self._leaving_agents = leaving.forget_jobs(self._leaving_agents, finished)
-        before, self.late_runs = self.late_runs, late_runs.select_still_running(self.late_runs, cluster)
-        return bool(finished) or len(before) != len(self.late_runs)
+            self._agents_being_removed = leaving.forget_finished_jobs(self._agents_being_removed, finished)
+        before, self.unfinished_one_off_runs = (
+            self.unfinished_one_off_runs,
+            late_runs.select_running_one_off_steps(self.unfinished_one_off_runs, cluster),
+        )
+        return bool(finished) or len(before) != len(self.unfinished_one_off_runs)
 
     def update_hold_reasons(self, cluster: ClusterAgents, supervised: Iterable[str]) -> set[str]:
         """Recompute which agents must not start yet, and return those for which that has changed.
@@ -145,15 +159,15 @@ class ChangeRunner:
         `supervised` are the agents that have a supervisor.
         """
         before = self.hold_reasons
-        if self._leaving_agents.renamed_pairs:
-            self._leaving_agents = leaving.forget_renamed(self._leaving_agents, set(supervised))
+        if self._agents_being_removed.renamed_pairs:
+            self._agents_being_removed = leaving.forget_unsupervised_pairs(self._agents_being_removed, set(supervised))
         self.hold_reasons = self._compute_hold_reasons(cluster)
         return {name for name, _ in before.items() ^ self.hold_reasons.items()}
 
     def _compute_hold_reasons(self, cluster: ClusterAgents) -> dict[str, str]:
-        awaited = leaving.find_start_blockers(self._leaving_agents, cluster).items()
+        awaited = leaving.find_start_blockers(self._agents_being_removed, cluster).items()
         by_data = {name: f"{other} has not stopped, and may use the same data" for name, other in awaited}
-        return by_data | late_runs.find_blocked_agents(self.late_runs)
+        return by_data | late_runs.find_blocked_agents(self.unfinished_one_off_runs)
 
 
 def _is_job_finished(job: str, cluster: ClusterAgents, members: Mapping[str, MemberView]) -> bool:

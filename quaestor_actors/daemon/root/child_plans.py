@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 from quaestor_actors.actors.agent.supervisor import AgentSupervisor
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.carrier import Carrier
-from quaestor_actors.actors.children import ChildPlan
+from quaestor_actors.actors.children import ChildActorPlan
 from quaestor_actors.actors.messages.agent import AgentPlan, StartAgent
 from quaestor_actors.actors.messages.api import StartApi
 from quaestor_actors.actors.messages.balancer import StartBalancer
@@ -31,14 +31,14 @@ from quaestor_actors.actors.messages.prober import StartProber
 from quaestor_actors.actors.messages.registry import StartRegistry
 from quaestor_actors.actors.messages.supervision import ActorIdentity, StartCarrier
 from quaestor_actors.actors.messages.user_actor import StartUserActor
-from quaestor_actors.actors.registry.registry_actor import CarriedRegistry, RegistryActor
+from quaestor_actors.actors.registry.registry_actor import CarriedRegistryActor, RegistryActor
 from quaestor_actors.core.agent.rules import build_member_rules
 from quaestor_actors.core.changes.progress import ChangeProgress
 from quaestor_actors.core.diagnosis.certificates import list_certificates
 from quaestor_actors.core.etcd.agent import find_managed_etcd
-from quaestor_actors.core.etcd.space import derive_space_rules
+from quaestor_actors.core.etcd.space import derive_quota_settings
 from quaestor_actors.core.hosts.floating import list_placeable_agents
-from quaestor_actors.core.hosts.grants import StepPermit
+from quaestor_actors.core.hosts.grants import StepClaimStatus
 from quaestor_actors.core.hosts.selector import qualify_with_host
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.restart import RestartType
@@ -47,30 +47,30 @@ from quaestor_actors.core.tree import cluster_agents
 from quaestor_actors.core.tree.actor_settings import collect_registry_tls, list_static_registrations
 from quaestor_actors.core.tree.child_actors import ChildSpec, RestartRule
 from quaestor_actors.core.tree.user_actor_hosts import select_local_actors
-from quaestor_actors.daemon.root.changes import ChangeRunner
+from quaestor_actors.daemon.root.changes import ConfigurationChangeRunner
 
 if TYPE_CHECKING:
     from quaestor_actors.core.xds.bootstrap import ControlPlaneTarget
 
-REGISTRY = "registry"
-BALANCER = "balancer"
-METRICS = "metrics"
-API = "api"
-NOTIFIER = "notifier"
+REGISTRY_ACTOR_NAME = "registry"
+BALANCER_ACTOR_NAME = "balancer"
+METRICS_ACTOR_NAME = "metrics"
+API_ACTOR_NAME = "api"
+NOTIFIER_ACTOR_NAME = "notifier"
 COORDINATOR = "coordinator"
-HOSTS = "hosts"
-KEEPER = "keeper"
-AGENTS = "agents"
+HOSTS_ACTOR_NAME = "hosts"
+KEEPER_ACTOR_NAME = "keeper"
+AGENTS_CARRIER_NAME = "agents"
 """The name of the carrier process in which all agents' supervisors run."""
-PROBER = "prober"
-STOP_MARGIN_S = 5.0
+PROBER_ACTOR_NAME = "prober"
+ACTOR_STOP_MARGIN_S = 5.0
 """The seconds that an actor may take to stop, in addition to the deadlines of its members."""
 STOP_MARGIN_PER_MEMBER_S = 0.02
 """The extra seconds that a supervisor may take to stop for each member on the host.
 
 All members that end at the same time share the machine's CPUs.
 """
-STOP_TRIES = 3
+MAX_STOP_ATTEMPTS = 3
 
 
 def format_supervisor_name(agent_type: str) -> str:
@@ -112,7 +112,7 @@ def _uses_tls(spec: ClusterSpec) -> bool:
     return has_certificate or any(agent.use_tls for agent in (*spec.agents, *balanced))
 
 
-class ChildPlans:
+class ChildActorPlanner:
     """Builds the plans from which the root creates its child actors, from the current specification.
 
     `spec` may be replaced at any time.
@@ -125,18 +125,18 @@ class ChildPlans:
         """
         self._start_message = start
         self._removed_agents = [each for each in start.removed_agents if self._get_state_path(each).exists()]
-        self.changes = ChangeRunner(start.spec, start.change, self._removed_agents)
+        self.changes = ConfigurationChangeRunner(start.spec, start.change, self._removed_agents)
         self.spec = self.changes.running_spec
         self._may_agent_start = may_agent_start
-        self.step_permits: Mapping[str, StepPermit] = {}
+        self.one_off_step_permissions: Mapping[str, StepClaimStatus] = {}
         """The coordinator's fencing token and decision for each floating one-off step, by agent name."""
-        self.initial_plans: dict[str, AgentPlan] = {}
+        self.initial_agent_plans: dict[str, AgentPlan] = {}
         """The plan that each agent's supervisor got at its start."""
-        self.grant = 0
+        self.grant_number = 0
         """The number of the coordinator's last assignment of floating members, which `spec` reflects."""
-        self._has_agents = bool(start.removed_agents)
+        self._has_ever_had_agents = bool(start.removed_agents)
         """Whether this root has ever had an agent, including removed ones whose members may have to be stopped."""
-        self._has_health_checks = has_health_checks(start.removed_agents)
+        self._has_ever_had_health_checks = has_health_checks(start.removed_agents)
         """Whether any agent of this root has ever had a health check, so that the prober is needed."""
 
     @property
@@ -160,29 +160,31 @@ class ChildPlans:
         self._one_off_steps = self.changes.desired_spec.one_off_steps | (
             frozenset() if good is None else good.one_off_steps
         )
-        self._one_off_steps |= frozenset(self.changes.late_runs)
+        self._one_off_steps |= frozenset(self.changes.unfinished_one_off_runs)
 
     @property
     def balancers(self) -> list[str]:
         """The names of the balancer actors, one for each balancer process.
 
-        The first is `BALANCER`.
+        The first is `BALANCER_ACTOR_NAME`.
         """
         count = 0 if self.spec.balancer is None else self.spec.balancer.frontends
-        return [BALANCER if number == 1 else f"{BALANCER}/{number}" for number in range(1, count + 1)]
+        return [
+            BALANCER_ACTOR_NAME if number == 1 else f"{BALANCER_ACTOR_NAME}/{number}" for number in range(1, count + 1)
+        ]
 
-    def build_all_plans(self) -> list[ChildPlan]:
+    def build_all_plans(self) -> list[ChildActorPlan]:
         """Return a plan for each child actor of the root, in the order in which they are created."""
         # An agent stops before the agents that it depends on. The registry stops last, as every stop deregisters
         # members.
         ranks = {name: rank + 1 for name, rank in cluster_agents.compute_stop_ranks(self.spec.agents).items()}
         awaited = {name for agent in self.spec.agents for name, _ in agent.depends_on}
         last = max(ranks.values(), default=0) + 1
-        self._has_agents = self._has_agents or bool(self.agents)
+        self._has_ever_had_agents = self._has_ever_had_agents or bool(self.agents)
         # The members start as soon as the carrier exists, so it comes first. It stops after those that it carries.
-        plans = [self._plan_carrier(rank=last + 1)] if self._has_agents else []
-        self._has_health_checks = self._has_health_checks or has_health_checks(self.agents.values())
-        if self._has_health_checks:
+        plans = [self._plan_carrier(rank=last + 1)] if self._has_ever_had_agents else []
+        self._has_ever_had_health_checks = self._has_ever_had_health_checks or has_health_checks(self.agents.values())
+        if self._has_ever_had_health_checks:
             plans.append(self._plan_prober(rank=last))
         plans.append(self._plan_registry(rank=last))
         if self.spec.hosts and self.spec.stores:
@@ -205,7 +207,7 @@ class ChildPlans:
             plans.append(self._plan_notifier(rank=last))
         return plans
 
-    def plan_removed_agents(self) -> list[ChildPlan]:
+    def plan_removed_agent_supervisors(self) -> list[ChildActorPlan]:
         """Return plans for the supervisors of removed agents that have left a state file, to stop their members."""
         left = {format_supervisor_name(each.agent_type): each for each in self._removed_agents}
         return [
@@ -220,19 +222,19 @@ class ChildPlans:
     def _build_plan_from_spec(self, agent: AgentSpec) -> AgentPlan:
         rules = build_member_rules(agent, self.spec, cpu_count=os.cpu_count() or 1)
         is_kept = agent.agent_type in self.changes.configured_agents
-        grant = 0 if agent.floating is None else self.grant
+        grant = 0 if agent.floating is None else self.grant_number
         plan = AgentPlan(
             spec=agent,
-            rules=replace(rules, is_one_off=True) if self._is_one_off(agent) else rules,
+            member_rules=replace(rules, is_one_off=True) if self._is_one_off(agent) else rules,
             heartbeat_interval_s=self.spec.heartbeat_interval_s,
-            grant=grant,
+            grant_number=grant,
             control_plane=self._control_plane,
             host=self.spec.host,
-            step_permit=self.step_permits.get(agent.agent_type, StepPermit()),
+            one_off_step_permission=self.one_off_step_permissions.get(agent.agent_type, StepClaimStatus()),
             hold_reason=self.changes.hold_reasons.get(agent.agent_type, ""),
         )
         progress = self.changes.progress
-        return plan if progress is None or not is_kept else self._add_change(plan, progress)
+        return plan if progress is None or not is_kept else self._add_trial_to_plan(plan, progress)
 
     def _is_one_off(self, agent: AgentSpec) -> bool:
         return (
@@ -241,9 +243,9 @@ class ChildPlans:
             and agent.restart.type is not RestartType.PERMANENT
         )
 
-    def _add_change(self, plan: AgentPlan, progress: ChangeProgress) -> AgentPlan:
+    def _add_trial_to_plan(self, plan: AgentPlan, progress: ChangeProgress) -> AgentPlan:
         agent, change = plan.spec, progress.change
-        most = None if change.canary is None else change.canary.count_for_agent(agent)
+        most = None if change.canary is None else change.canary.count_canaries_for_agent(agent)
         plan = replace(plan, change=change.number, max_changed_members=most)
         if change.previous_spec is None or agent.job is not None:
             return plan
@@ -254,14 +256,16 @@ class ChildPlans:
             previous = replace(previous, numbers=() if is_unplaced else agent.numbers, tokens=agent.tokens)
         return replace(
             plan,
-            previous=previous,
-            previous_rules=None
+            previous_spec=previous,
+            previous_member_rules=None
             if previous is None
             else build_member_rules(previous, change.previous_spec, cpu_count=os.cpu_count() or 1),
             is_new=previous is None,
             stage=progress.get_agent_stage(agent.agent_type),
-            released=frozenset() if previous is None else progress.released_members.intersection(previous.members),
-            failure=progress.failure,
+            released_members=frozenset()
+            if previous is None
+            else progress.early_stopped_members.intersection(previous.members),
+            change_failure_reason=progress.failure_reason,
         )
 
     def find_supervisors_with_leftovers(self) -> frozenset[str]:
@@ -287,7 +291,7 @@ class ChildPlans:
         restart_rule: RestartRule | None = None,
         carrier: str = "",
         needs_pings: bool = False,
-    ) -> ChildPlan:
+    ) -> ChildActorPlan:
         """Build the plan from which one child actor is created.
 
         `stop_s` is the time that the child's own work may need at a stop.
@@ -296,24 +300,24 @@ class ChildPlans:
         spec = ChildSpec(
             name=name,
             stop_rank=rank,
-            stop_deadline_s=(stop_s or 0.0) + STOP_MARGIN_S,
-            max_stop_attempts=STOP_TRIES if keeps_processes else 1,
+            stop_deadline_s=(stop_s or 0.0) + ACTOR_STOP_MARGIN_S,
+            max_stop_attempts=MAX_STOP_ATTEMPTS if keeps_processes else 1,
             member_count=member_count,
             restart_rule=restart_rule,
-            carrier=carrier,
+            carrier_name=carrier,
             needs_pings=needs_pings,
         )
-        return ChildPlan(spec=spec, actor_class=actor_class, first_message=build_first_message)
+        return ChildActorPlan(spec=spec, actor_class=actor_class, first_message=build_first_message)
 
     def _build_identity(self, name: str, incarnation: int) -> ActorIdentity:
         return ActorIdentity(cluster=self.spec.name, name=name, incarnation=incarnation, log_level=self.spec.log_level)
 
-    def _plan_carrier(self, *, rank: int) -> ChildPlan:
+    def _plan_carrier(self, *, rank: int) -> ChildActorPlan:
         def build_first_message(incarnation: int) -> StartCarrier:
-            return StartCarrier(identity=self._build_identity(AGENTS, incarnation))
+            return StartCarrier(identity=self._build_identity(AGENTS_CARRIER_NAME, incarnation))
 
         return self._build_child_plan(
-            AGENTS,
+            AGENTS_CARRIER_NAME,
             Carrier,
             rank=rank,
             build_first_message=build_first_message,
@@ -321,15 +325,15 @@ class ChildPlans:
             needs_pings=True,
         )
 
-    def _plan_prober(self, *, rank: int) -> ChildPlan:
+    def _plan_prober(self, *, rank: int) -> ChildActorPlan:
         from quaestor_actors.actors.agent.prober import ProberActor  # noqa: PLC0415
 
         def build_first_message(incarnation: int) -> StartProber:
-            identity = self._build_identity(PROBER, incarnation)
+            identity = self._build_identity(PROBER_ACTOR_NAME, incarnation)
             return StartProber(identity=identity, directory=self._start_message.state_directory)
 
         return self._build_child_plan(
-            PROBER,
+            PROBER_ACTOR_NAME,
             ProberActor,
             rank=rank,
             build_first_message=build_first_message,
@@ -342,26 +346,32 @@ class ChildPlans:
         """The number of members on this host, all of which share one carrier, one prober and the CPUs."""
         return sum(agent.process_count for agent in self.agents.values())
 
-    def _plan_registry(self, *, rank: int) -> ChildPlan:
+    def _plan_registry(self, *, rank: int) -> ChildActorPlan:
         def build_first_message(incarnation: int) -> StartRegistry:
             return StartRegistry(
-                identity=self._build_identity(REGISTRY, incarnation),
+                identity=self._build_identity(REGISTRY_ACTOR_NAME, incarnation),
                 awaited_owners=frozenset(agent.agent_type for agent in self.agents.values()),
                 static_registrations=list_static_registrations(self.spec),
                 stores=self.spec.stores,
                 tls=collect_registry_tls(self.spec),
                 directory=self._start_message.state_directory,
                 other_hosts=tuple(host for host in self.spec.hosts if host.name != self.spec.host),
-                space_rules=derive_space_rules(self.spec),
+                etcd_space_rules=derive_quota_settings(self.spec),
             )
 
-        if self._has_agents and not self.spec.stores:
+        if self._has_ever_had_agents and not self.spec.stores:
             return self._build_child_plan(
-                REGISTRY, CarriedRegistry, rank=rank, build_first_message=build_first_message, carrier=AGENTS
+                REGISTRY_ACTOR_NAME,
+                CarriedRegistryActor,
+                rank=rank,
+                build_first_message=build_first_message,
+                carrier=AGENTS_CARRIER_NAME,
             )
-        return self._build_child_plan(REGISTRY, RegistryActor, rank=rank, build_first_message=build_first_message)
+        return self._build_child_plan(
+            REGISTRY_ACTOR_NAME, RegistryActor, rank=rank, build_first_message=build_first_message
+        )
 
-    def _plan_coordinator(self, *, rank: int) -> ChildPlan:
+    def _plan_coordinator(self, *, rank: int) -> ChildActorPlan:
         from quaestor_actors.actors.hosts.coordinator_actor import CoordinatorActor  # noqa: PLC0415
 
         def build_first_message(incarnation: int) -> StartCoordinator:
@@ -376,36 +386,36 @@ class ChildPlans:
 
         return self._build_child_plan(COORDINATOR, CoordinatorActor, rank=rank, build_first_message=build_first_message)
 
-    def _plan_keeper(self) -> ChildPlan:
+    def _plan_keeper(self) -> ChildActorPlan:
         from quaestor_actors.actors.registry.keeper_actor import KeeperActor  # noqa: PLC0415
 
         def build_first_message(incarnation: int) -> StartKeeper:
             if (agent := find_managed_etcd(self.spec)) is None:
                 raise RuntimeError("a keeper is created only where the cluster runs an etcd")
             return StartKeeper(
-                identity=self._build_identity(KEEPER, incarnation), agent=agent, store=self.spec.stores[0]
+                identity=self._build_identity(KEEPER_ACTOR_NAME, incarnation), agent=agent, store=self.spec.stores[0]
             )
 
         # Whatever happens to the keeper, etcd and the cluster keep running.
         return self._build_child_plan(
-            KEEPER, KeeperActor, rank=0, build_first_message=build_first_message, restart_rule=RestartRule()
+            KEEPER_ACTOR_NAME, KeeperActor, rank=0, build_first_message=build_first_message, restart_rule=RestartRule()
         )
 
-    def _plan_hosts_actor(self, *, rank: int) -> ChildPlan:
+    def _plan_hosts_actor(self, *, rank: int) -> ChildActorPlan:
         from quaestor_actors.actors.hosts.hosts_actor import HostsActor  # noqa: PLC0415
 
         def build_first_message(incarnation: int) -> StartHosts:
             return StartHosts(
-                identity=self._build_identity(HOSTS, incarnation),
+                identity=self._build_identity(HOSTS_ACTOR_NAME, incarnation),
                 hosts=self.spec.hosts,
                 own_host=self.spec.host,
                 directory=self._start_message.state_directory.parent,
                 log_directory=self._start_message.log_directory,
             )
 
-        return self._build_child_plan(HOSTS, HostsActor, rank=rank, build_first_message=build_first_message)
+        return self._build_child_plan(HOSTS_ACTOR_NAME, HostsActor, rank=rank, build_first_message=build_first_message)
 
-    def _plan_balancer(self, name: str, number: int, *, rank: int) -> ChildPlan:
+    def _plan_balancer(self, name: str, number: int, *, rank: int) -> ChildActorPlan:
         from quaestor_actors.actors.balancer.balancer_actor import BalancerActor  # noqa: PLC0415
 
         def build_first_message(incarnation: int) -> StartBalancer:
@@ -414,45 +424,51 @@ class ChildPlans:
             return StartBalancer(
                 identity=self._build_identity(name, incarnation),
                 spec=self.spec.balancer,
-                number=number,
+                frontend_number=number,
                 directory=self._start_message.state_directory,
             )
 
         return self._build_child_plan(name, BalancerActor, rank=rank, build_first_message=build_first_message)
 
-    def _plan_metrics(self) -> ChildPlan:
+    def _plan_metrics(self) -> ChildActorPlan:
         from quaestor_actors.actors.metrics.metrics_actor import MetricsActor  # noqa: PLC0415
 
         def build_first_message(incarnation: int) -> StartMetrics:
             if self.spec.metrics is None:
                 raise RuntimeError("metrics are served only where that is configured")
-            identity, directory = self._build_identity(METRICS, incarnation), self._start_message.state_directory
+            identity, directory = (
+                self._build_identity(METRICS_ACTOR_NAME, incarnation),
+                self._start_message.state_directory,
+            )
             certificates = list_certificates(self.spec)
             return StartMetrics(
                 identity=identity, spec=self.spec.metrics, directory=directory, certificates=certificates
             )
 
-        return self._build_child_plan(METRICS, MetricsActor, rank=0, build_first_message=build_first_message)
+        return self._build_child_plan(METRICS_ACTOR_NAME, MetricsActor, rank=0, build_first_message=build_first_message)
 
-    def _plan_api(self) -> ChildPlan:
+    def _plan_api(self) -> ChildActorPlan:
         from quaestor_actors.web.api_actor import ApiActor  # noqa: PLC0415
 
         def build_first_message(incarnation: int) -> StartApi:
             if self.spec.api is None:
                 raise RuntimeError("the API is served only where that is configured")
-            identity, directory = self._build_identity(API, incarnation), self._start_message.state_directory.parent
+            identity, directory = (
+                self._build_identity(API_ACTOR_NAME, incarnation),
+                self._start_message.state_directory.parent,
+            )
             hosts = tuple(host.name for host in self.spec.hosts) or ("",)
             logs = self._start_message.log_directory
             return StartApi(identity=identity, spec=self.spec.api, directory=directory, log_directory=logs, hosts=hosts)
 
-        return self._build_child_plan(API, ApiActor, rank=0, build_first_message=build_first_message)
+        return self._build_child_plan(API_ACTOR_NAME, ApiActor, rank=0, build_first_message=build_first_message)
 
-    def _plan_notifier(self, *, rank: int) -> ChildPlan:
+    def _plan_notifier(self, *, rank: int) -> ChildActorPlan:
         from quaestor_actors.actors.alerts.notifier_actor import FINAL_SEND_TIMEOUT_S, NotifierActor  # noqa: PLC0415
 
         def build_first_message(incarnation: int) -> StartNotifier:
             return StartNotifier(
-                identity=self._build_identity(NOTIFIER, incarnation),
+                identity=self._build_identity(NOTIFIER_ACTOR_NAME, incarnation),
                 receivers=self.spec.notify,
                 certificates=list_certificates(self.spec),
                 host=self.spec.host if self.spec.has_other_hosts else "",
@@ -461,7 +477,7 @@ class ChildPlans:
             )
 
         return self._build_child_plan(
-            NOTIFIER,
+            NOTIFIER_ACTOR_NAME,
             NotifierActor,
             # It stops late, because it may have to report why the cluster stops.
             rank=rank,
@@ -472,7 +488,7 @@ class ChildPlans:
             restart_rule=RestartRule(),
         )
 
-    def _plan_user_actor(self, name: str, spec: ActorSpec) -> ChildPlan:
+    def _plan_user_actor(self, name: str, spec: ActorSpec) -> ChildActorPlan:
         from quaestor_actors.actors.user_actor import UserActor  # noqa: PLC0415
 
         def build_first_message(incarnation: int) -> StartUserActor:
@@ -484,17 +500,17 @@ class ChildPlans:
             name, UserActor, rank=0, build_first_message=build_first_message, restart_rule=restart_rule
         )
 
-    def _plan_agent_supervisor(self, name: str, agent: AgentSpec, *, rank: int, margin_s: float) -> ChildPlan:
+    def _plan_agent_supervisor(self, name: str, agent: AgentSpec, *, rank: int, margin_s: float) -> ChildActorPlan:
         def build_first_message(incarnation: int) -> StartAgent:
             # An agent that is no longer configured is created again if it ended before its members had stopped.
-            self.initial_plans[name] = self._build_plan_from_spec(self.agents.get(name, agent))
+            self.initial_agent_plans[name] = self._build_plan_from_spec(self.agents.get(name, agent))
             return StartAgent(
-                plan=self.initial_plans[name],
+                plan=self.initial_agent_plans[name],
                 environment=self._start_message.environment,
                 state_path=self._get_state_path(agent),
                 log_directory=self._start_message.log_directory,
-                gate_open=name in self.agents and self._may_agent_start(agent.agent_type),
-                fresh=incarnation == 1 and self._start_message.identity.incarnation == 1,
+                are_dependencies_met=name in self.agents and self._may_agent_start(agent.agent_type),
+                is_fresh_launch=incarnation == 1 and self._start_message.identity.incarnation == 1,
             )
 
         rules = build_member_rules(agent, self.spec, cpu_count=1)
@@ -508,7 +524,7 @@ class ChildPlans:
             member_count=self._member_count + agent.process_count,
             # A supervisor that crashes again and again says nothing about the other agents, nor about the root.
             restart_rule=RestartRule(),
-            carrier=AGENTS,
+            carrier=AGENTS_CARRIER_NAME,
         )
 
 

@@ -9,39 +9,39 @@ from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages.agent import AgentChanged
 from quaestor_actors.actors.messages.balancer import BalancerChanged
 from quaestor_actors.actors.messages.hosts import HostsChanged
-from quaestor_actors.actors.messages.keeper import EtcdWaitReported
+from quaestor_actors.actors.messages.keeper import EtcdUnavailabilityReported
 from quaestor_actors.actors.messages.launcher import TreeChanged
-from quaestor_actors.actors.messages.registry import RegistryReported
-from quaestor_actors.actors.messages.supervision import PortReported
+from quaestor_actors.actors.messages.registry import RegistryStatusReported
+from quaestor_actors.actors.messages.supervision import ListenStatusReported
 from quaestor_actors.core.spec import LOAD_BALANCER, Condition
 from quaestor_actors.core.states import AgentPhase
 from quaestor_actors.core.tree.cluster_agents import AgentReport, AgentReported
-from quaestor_actors.daemon.root.agent_order import AgentOrder
+from quaestor_actors.daemon.root.agent_order import AgentStartOrder
 from quaestor_actors.daemon.root.child_plans import parse_supervisor_name
-from quaestor_actors.daemon.root.floating_agents import FloatingAgents
+from quaestor_actors.daemon.root.floating_agents import FloatingAgentManager
 from quaestor_actors.daemon.root.pending_commands import PendingCommands
-from quaestor_actors.daemon.root.updates import TreeFollowers
+from quaestor_actors.daemon.root.updates import TreeSubscribers
 from quaestor_actors.daemon.root.view import RootView
 
 
-class ChildReports:
+class ChildReportDispatcher:
     """Applies the child actors' reports to the root's state, and notifies subscribers of the changes."""
 
     def __init__(
         self,
         children: ChildActors,
         view: RootView,
-        followers: TreeFollowers,
-        order: AgentOrder,
-        floating_agents: FloatingAgents,
+        followers: TreeSubscribers,
+        order: AgentStartOrder,
+        floating_agents: FloatingAgentManager,
         commands: PendingCommands,
         *,
         on_change: Callable[[], None],
     ) -> None:
         self._children = children
         self._view = view
-        self._followers = followers
-        self._order = order
+        self._tree_subscribers = followers
+        self._agent_start_order = order
         self._floating_agents = floating_agents
         self._commands = commands
         self._on_change = on_change
@@ -51,30 +51,37 @@ class ChildReports:
         child = self._children.state.children.get(message.agent)
         if child is None or child.incarnation != message.incarnation:
             return
-        self._children.record_sign_of_life(child.carrier)
-        self._commands.acknowledge(message.agent, message.last_command)
+        self._children.record_sign_of_life(child.carrier_name)
+        self._commands.acknowledge(message.agent, message.last_command_number)
         self._floating_agents.on_agent_report(message)
-        self._followers.notify(self._view.apply_agent_report(message))
-        self._order.apply_event(AgentReported(agent=parse_supervisor_name(message.agent), report=message.report))
+        self._tree_subscribers.notify(self._view.apply_agent_report(message))
+        self._agent_start_order.apply_event(
+            AgentReported(agent=parse_supervisor_name(message.agent), report=message.report)
+        )
         self._on_change()
 
     def on_actor_report(
-        self, message: BalancerChanged | RegistryReported | PortReported | HostsChanged | EtcdWaitReported
+        self,
+        message: BalancerChanged
+        | RegistryStatusReported
+        | ListenStatusReported
+        | HostsChanged
+        | EtcdUnavailabilityReported,
     ) -> None:
         """Apply a report from a child actor other than an agent's supervisor, such as a balancer."""
         match message:
             case BalancerChanged():
-                self._followers.notify(self._view.apply_balancer_report(message))
+                self._tree_subscribers.notify(self._view.apply_balancer_report(message))
                 reached = frozenset({Condition.STARTED, Condition.SERVING})
                 report = AgentReport(phase=AgentPhase.RUNNING, met_conditions=reached)
-                self._order.apply_event(AgentReported(agent=LOAD_BALANCER, report=report))
-            case RegistryReported():
-                self._followers.notify(self._view.apply_registry_report(message.view))
-            case PortReported():
-                self._followers.notify(self._view.apply_port_report(message))
+                self._agent_start_order.apply_event(AgentReported(agent=LOAD_BALANCER, report=report))
+            case RegistryStatusReported():
+                self._tree_subscribers.notify(self._view.apply_registry_report(message.view))
+            case ListenStatusReported():
+                self._tree_subscribers.notify(self._view.apply_port_report(message))
             case HostsChanged():
-                self._followers.notify(TreeChanged(hosts=message.hosts))
-            case EtcdWaitReported():
-                self._followers.notify(self._view.set_etcd_wait_reason(message.reason))
+                self._tree_subscribers.notify(TreeChanged(hosts=message.hosts))
+            case EtcdUnavailabilityReported():
+                self._tree_subscribers.notify(self._view.set_etcd_wait_reason(message.reason))
             case _:
                 assert_never(message)

@@ -10,23 +10,23 @@ from quaestor_actors.actors.messages.launcher import ClusterEnding
 from quaestor_actors.actors.messages.operator import EndReply, EndRequest
 from quaestor_actors.actors.messages.supervision import ActorStopped
 from quaestor_actors.core.states import ClusterPhase
-from quaestor_actors.daemon.root.child_plans import ChildPlans
+from quaestor_actors.daemon.root.child_plans import ChildActorPlanner
 from quaestor_actors.daemon.root.events import RootEventRecorder
-from quaestor_actors.daemon.root.floating_agents import FloatingAgents
-from quaestor_actors.daemon.root.updates import TreeFollowers
+from quaestor_actors.daemon.root.floating_agents import FloatingAgentManager
+from quaestor_actors.daemon.root.updates import TreeSubscribers
 
 
-class ClusterStop:
+class ClusterStopper:
     """Stops the cluster by announcing the stop, stopping the root's children, and then ending the root."""
 
     def __init__(
         self,
         owner: TreeActor,
-        plans: ChildPlans,
+        plans: ChildActorPlanner,
         children: ChildActors,
-        followers: TreeFollowers,
+        followers: TreeSubscribers,
         events: RootEventRecorder,
-        floating_agents: FloatingAgents,
+        floating_agents: FloatingAgentManager,
         *,
         end_all_members: Callable[[], None],
     ) -> None:
@@ -37,7 +37,7 @@ class ClusterStop:
         self._owner = owner
         self._plans = plans
         self._children = children
-        self._followers = followers
+        self._tree_subscribers = followers
         self._events = events
         self._floating_agents = floating_agents
         self._end_all_members = end_all_members
@@ -51,29 +51,29 @@ class ClusterStop:
             return EndReply(request_id=request.request_id)
         how = "killing members at once" if request.force else "stopping"
         reason = f"asked by `quaestor down`: {how}{', with all members' if request.with_members else ''}"
-        self._followers.launcher.send(
-            ClusterEnding(reason=reason, has_failed=False, with_members=request.with_members, force=request.force)
+        self._tree_subscribers.launcher.send(
+            ClusterEnding(reason=reason, has_failed=False, stops_all_members=request.with_members, force=request.force)
         )
         if request.with_members:
             self._end_all_members()
         self.stop_children(reason, force=request.force)
         return EndReply(request_id=request.request_id)
 
-    def stop_by_itself(self, reason: str, *, has_failed: bool) -> None:
+    def stop_because_agents_ended(self, reason: str, *, has_failed: bool) -> None:
         """Stop the cluster because an essential agent has given up, or the significant agents are done."""
         self._owner.log.warning("the cluster stops: %s", reason)
-        self._followers.launcher.send(ClusterEnding(reason=reason, has_failed=has_failed))
+        self._tree_subscribers.launcher.send(ClusterEnding(reason=reason, has_failed=has_failed))
         self.stop_children(reason, force=False, has_failed=has_failed)
 
     def stop_children(self, reason: str, *, force: bool, has_failed: bool = False) -> None:
         """Stop all child actors in order, after the launcher has been told of the stop."""
         self._events.record_cluster_phase(ClusterPhase.STOPPING.value, reason)
-        self._followers.send_to_children(ClusterEnding(reason=reason, has_failed=has_failed))
+        self._tree_subscribers.send_to_children(ClusterEnding(reason=reason, has_failed=has_failed))
         self._floating_agents.leave_cluster()
         self._children.stop(force=force, with_leftovers=self._plans.find_supervisors_with_leftovers())
 
     def on_all_stopped(self) -> None:
         """Tell the launcher that every child has stopped, and end the root."""
         self._events.record_cluster_phase(ClusterPhase.STOPPED.value, "every actor has stopped")
-        self._followers.launcher.send(ActorStopped(identity=self._owner.identity))
+        self._tree_subscribers.launcher.send(ActorStopped(identity=self._owner.identity))
         self._owner.end()

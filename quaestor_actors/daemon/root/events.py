@@ -9,19 +9,19 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 from quaestor_actors.actors.base import TreeActor
-from quaestor_actors.actors.event_ring import EventRing
+from quaestor_actors.actors.event_ring import EventRecorder
 from quaestor_actors.actors.messages.view import (
     ActorView,
     ConfigurationView,
     CoordinationView,
-    LocationView,
+    LocationUpdateView,
     RegistryView,
 )
 from quaestor_actors.core.changes.plan import ChangePlan, summarize_actions
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.states import ActorState, ClusterPhase, LocationEventState
 
-RING_NAME = "cluster.events"
+EVENT_LOG_FILE_NAME = "cluster.events"
 
 _PREVIOUS_LOCATION_STATES: dict[str, str] = {
     LocationEventState.WITHHELD: LocationEventState.OFFERED.value,
@@ -40,7 +40,7 @@ class RootEventRecorder:
     def __init__(self, owner: TreeActor, *, cluster: str, log_directory: Path) -> None:
         """Create the recorder without writing to the event log yet."""
         self._cluster = cluster
-        self._ring = EventRing(owner, log_directory / RING_NAME)
+        self._event_recorder = EventRecorder(owner, log_directory / EVENT_LOG_FILE_NAME)
         self._phase: str | None = None
 
     def record_start(self, incarnation: int) -> None:
@@ -53,20 +53,20 @@ class RootEventRecorder:
         if phase == self._phase:
             return
         before, self._phase = self._phase, phase
-        self._ring.write(
+        self._event_recorder.write(
             [self._build_event(EventKind.CLUSTER, self._cluster, before=before, after=phase, reason=reason)]
         )
 
     def retry_pending_writes(self) -> None:
         """Retry writing the events that are buffered in memory."""
-        self._ring.write(())
+        self._event_recorder.write(())
 
     def record_actor_changes(self, before: Mapping[str, ActorView], after: Mapping[str, ActorView]) -> None:
         """Record the actors that have failed or were replaced.
 
         The normal start and stop of actors with the cluster is not recorded.
         """
-        self._ring.write(derive_actor_events(before, after, at=self._ring.now))
+        self._event_recorder.write(derive_actor_events(before, after, at=self._event_recorder.now))
 
     def record_registry_state(self, before: RegistryView | None, after: RegistryView) -> None:
         """Record a change in the state of the registry's connection to etcd."""
@@ -75,15 +75,17 @@ class RootEventRecorder:
         was = None if before is None else before.state
         if was != after.state:
             reason = f"{after.store}: {after.reason}" if after.reason else after.store
-            self._ring.write(
+            self._event_recorder.write(
                 [self._build_event(EventKind.REGISTRY, "registry", before=was, after=after.state, reason=reason)]
             )
 
     def record_listen_error(self, actor: str, error: str) -> None:
         """Record why an actor cannot listen on its port."""
-        self._ring.write([self._build_event(EventKind.ACTOR, actor, before=None, after="waiting", reason=error)])
+        self._event_recorder.write(
+            [self._build_event(EventKind.ACTOR, actor, before=None, after="waiting", reason=error)]
+        )
 
-    def record_coordination(self, before: CoordinationView | None, after: CoordinationView) -> None:
+    def record_coordination_change(self, before: CoordinationView | None, after: CoordinationView) -> None:
         """Record a change of the coordinator, and the loss or recovery of the connection to the shared etcd."""
         was = "" if before is None else before.coordinator
         if was != after.coordinator:
@@ -91,20 +93,20 @@ class RootEventRecorder:
             reason = (
                 "the store does not answer" if after.trouble and not after.coordinator else "according to the store"
             )
-            self._ring.write(
+            self._event_recorder.write(
                 [self._build_event(EventKind.HOST, "coordinator", before=was or None, after=who, reason=reason)]
             )
         had, has = before is not None and bool(before.trouble), bool(after.trouble)
         if had != has:
             states = ("out of touch", "in touch") if had else ("in touch", "out of touch")
             reason = f"floating members here end with the lease: {after.trouble}" if has else "the store answers"
-            self._ring.write(
+            self._event_recorder.write(
                 [self._build_event(EventKind.HOST, after.host, before=states[0], after=states[1], reason=reason)]
             )
 
-    def record_location_changes(self, changed: Iterable[LocationView]) -> None:
+    def record_location_changes(self, changed: Iterable[LocationUpdateView]) -> None:
         """Record which locations the balancer has begun or ceased to offer, and which it has ejected or restored."""
-        self._ring.write(
+        self._event_recorder.write(
             self._build_event(
                 EventKind.LOCATION,
                 f"{each.service} at {each.address}",
@@ -121,7 +123,7 @@ class RootEventRecorder:
             changes = [("refused", plan.refusal)]
         else:
             changes = [("changed", str(action)) for action in summarize_actions(plan.actions)]
-        self._ring.write(
+        self._event_recorder.write(
             self._build_event(EventKind.CONFIGURATION, self._cluster, before=None, after=after, reason=reason)
             for after, reason in changes
         )
@@ -133,13 +135,13 @@ class RootEventRecorder:
             was = None if known is None else known.result
             reason = after.reason or f"configuration {after.number}: {after.how} by {after.by}"
             subject = f"configuration {after.number}"
-            self._ring.write(
+            self._event_recorder.write(
                 [self._build_event(EventKind.CONFIGURATION, subject, before=was, after=after.result, reason=reason)]
             )
 
     def record_scaling(self, agent: str, plan: ChangePlan, *, by: str) -> None:
         """Record that an operator has scaled an agent."""
-        self._ring.write(
+        self._event_recorder.write(
             self._build_event(
                 EventKind.CONFIGURATION, agent, before=None, after=f"scaled by {by or 'hand'}", reason=str(action)
             )
@@ -147,7 +149,7 @@ class RootEventRecorder:
         )
 
     def _build_event(self, kind: EventKind, subject: str, *, before: str | None, after: str, reason: str) -> Event:
-        return Event(at=self._ring.now, kind=kind, subject=subject, before=before, after=after, reason=reason)
+        return Event(at=self._event_recorder.now, kind=kind, subject=subject, before=before, after=after, reason=reason)
 
 
 def derive_actor_events(

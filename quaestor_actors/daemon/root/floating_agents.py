@@ -12,27 +12,32 @@ from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages.agent import AgentChanged, ConfigureAgent
 from quaestor_actors.actors.messages.coordinator import ConfigureCoordinator, CoordinationReported
 from quaestor_actors.actors.messages.view import CoordinationView, MemberView
-from quaestor_actors.adapters.records.term_file import TermFile
-from quaestor_actors.core.hosts.floating import apply_grant, find_last_applied_grant, list_placeable_agents, parse_slots
+from quaestor_actors.adapters.records.term_file import LeaseTermFile
+from quaestor_actors.core.hosts.floating import (
+    find_last_applied_grant,
+    list_placeable_agents,
+    parse_floating_member_names,
+    with_granted_members,
+)
 from quaestor_actors.core.hosts.grants import (
-    Grant,
+    FloatingMemberGrant,
     HostLeaving,
     JobRecord,
     JobRecordsStored,
-    RunningSlotsChanged,
+    OneOffStepNeeds,
+    RunningMembersChanged,
     StepAnswer,
-    StepNeeds,
-    StepPermit,
-    StepRequest,
-    StepResult,
-    StepsAnswered,
+    StepAnswersReceived,
+    StepClaimStatus,
+    StepRunRequest,
+    StepRunResult,
 )
 from quaestor_actors.core.member.state import TERMINAL_STATES
 from quaestor_actors.core.spec import ClusterSpec, Slot
 from quaestor_actors.core.states import ActorState
 from quaestor_actors.daemon.root.child_plans import (
     COORDINATOR,
-    ChildPlans,
+    ChildActorPlanner,
     format_supervisor_name,
     parse_supervisor_name,
 )
@@ -41,11 +46,16 @@ from quaestor_actors.daemon.root.events import RootEventRecorder
 _INACTIVE_STATES = frozenset(state.value for state in TERMINAL_STATES)
 
 
-class FloatingAgents:
+class FloatingAgentManager:
     """Relays between the coordinator and the supervisors of the floating agents on this host."""
 
     def __init__(
-        self, owner: TreeActor, plans: ChildPlans, children: ChildActors, terms: TermFile, events: RootEventRecorder
+        self,
+        owner: TreeActor,
+        plans: ChildActorPlanner,
+        children: ChildActors,
+        terms: LeaseTermFile,
+        events: RootEventRecorder,
     ) -> None:
         """Start with the floating members that the coordinator last assigned to this host, if still valid.
 
@@ -57,34 +67,34 @@ class FloatingAgents:
         self._children = children
         self._coordinator: ActorAddress | None = None
         remembered = terms.load() if self._list_floating_agents() else None
-        is_valid = remembered is not None and owner.env.boot_clock() < remembered.stops_at
+        is_valid = remembered is not None and owner.env.boot_clock() < remembered.members_stop_at
         slots = remembered.tokens_by_slot if remembered is not None and is_valid else {}
-        self._grant = Grant(number=0, tokens_by_slot=slots)
+        self._grant = FloatingMemberGrant(number=0, token_by_member=slots)
         plans.spec = self.apply_grant(plans.spec)
-        self._applied_grants: dict[str, int] = {}
+        self._applied_grant_numbers: dict[str, int] = {}
         """The number of the last assignment of floating members that each agent has carried out."""
         self._ever_floating_agents: set[str] = set()
         """The names of the agents that float now or floated earlier."""
-        self._stored_records: Mapping[Slot, JobRecord] = {}
+        self._job_histories_in_etcd: Mapping[Slot, JobRecord] = {}
         """The histories of the floating jobs as they are stored in etcd."""
-        self._desired_records: dict[Slot, JobRecord] = {}
+        self._job_histories_to_store: dict[Slot, JobRecord] = {}
         """The histories of the floating jobs that their supervisors want stored in etcd."""
-        self._step_answers: Mapping[Slot, StepAnswer] = {}
-        self._step_requests: dict[Slot, StepRequest | None] = {}
-        self._step_results: dict[Slot, StepResult] = {}
+        self._one_off_step_answers: Mapping[Slot, StepAnswer] = {}
+        self._one_off_step_requests: dict[Slot, StepRunRequest | None] = {}
+        self._one_off_step_results: dict[Slot, StepRunResult] = {}
         """The results of the floating one-off steps that ran on this host.
 
         A result outlives its supervisor or agent, because the store must get it.
         """
-        self._update_step_permits()
-        self._last_report: RunningSlotsChanged | None = None
+        self._update_one_off_step_permissions()
+        self._last_report: RunningMembersChanged | None = None
         self._is_leaving = False
         self.view: CoordinationView | None = None
         """The last report of the coordinator, or None before the first one."""
 
     def apply_grant(self, spec: ClusterSpec) -> ClusterSpec:
         """Return the specification with only the floating members that are assigned to this host."""
-        return apply_grant(spec, self._grant.tokens_by_slot)
+        return with_granted_members(spec, self._grant.token_by_member)
 
     def find_unplaced_agents(self) -> set[str]:
         """Return the floating agents that have members which are not placed yet, or not yet taken on here.
@@ -102,64 +112,76 @@ class FloatingAgents:
             for agent in list_placeable_agents(self._plans.spec)
             for slot in agent.slots
             if places.get(slot.member_name, host) == host
-            and (slot not in self._grant.tokens_by_slot or self._applied_grants.get(slot.agent) != self._grant.number)
+            and (
+                slot not in self._grant.token_by_member
+                or self._applied_grant_numbers.get(slot.agent) != self._grant.number
+            )
         }
 
-    def handle(self, message: Grant | JobRecordsStored | StepsAnswered | CoordinationReported) -> None:
+    def handle_coordinator_message(
+        self, message: FloatingMemberGrant | JobRecordsStored | StepAnswersReceived | CoordinationReported
+    ) -> None:
         """Handle a message of the coordinator."""
         match message:
-            case Grant():
+            case FloatingMemberGrant():
                 self._handle_grant(message)
             case JobRecordsStored():
-                before, self._stored_records = self._stored_records, message.records
-                for slot in (slot for slot, record in self._stored_records.items() if before.get(slot) != record):
-                    self.send_job_record(slot.agent)
-            case StepsAnswered():
-                self._step_answers = message.answers
-                self._send_plans(self._update_step_permits())
+                before, self._job_histories_in_etcd = self._job_histories_in_etcd, message.records
+                for slot in (
+                    slot for slot, record in self._job_histories_in_etcd.items() if before.get(slot) != record
+                ):
+                    self.send_job_history(slot.agent)
+            case StepAnswersReceived():
+                self._one_off_step_answers = message.answers
+                self._send_agent_plans(self._update_one_off_step_permissions())
             case CoordinationReported():
-                self._events.record_coordination(self.view, message.view)
+                self._events.record_coordination_change(self.view, message.view)
                 self.view = message.view
             case _:
                 assert_never(message)
 
-    def _handle_grant(self, grant: Grant) -> None:
+    def _handle_grant(self, grant: FloatingMemberGrant) -> None:
         if grant.number <= self._grant.number:
             # The last message of a dead coordinator may come late.
             return
         self._grant = grant
-        self._plans.grant = grant.number
+        self._plans.grant_number = grant.number
         self._plans.spec = self.apply_grant(self._plans.spec)
-        self._update_step_permits()
-        self._send_plans(self._list_floating_agents())
+        self._update_one_off_step_permissions()
+        self._send_agent_plans(self._list_floating_agents())
 
-    def _update_step_permits(self) -> set[str]:
+    def _update_one_off_step_permissions(self) -> set[str]:
         """Update whether each floating one-off step may run here, and return the agents for which it changed.
 
         The claims and answers of the steps go into their plans.
         """
-        before, permits = self._plans.step_permits, {}
-        for slot in self._list_step_slots():
-            token, result = self._grant.tokens_by_slot.get(slot), self._step_results.get(slot)
+        before, permits = self._plans.one_off_step_permissions, {}
+        for slot in self._list_one_off_step_slots():
+            token, result = self._grant.token_by_member.get(slot), self._one_off_step_results.get(slot)
             token = None if result is not None and result.token == token else token
-            digest = "" if token is None else self._grant.digests.get(token, "")
-            permits[slot.agent] = StepPermit(token=token, digest=digest, answer=self._step_answers.get(slot))
-        self._plans.step_permits = permits
+            digest = "" if token is None else self._grant.step_digest_by_token.get(token, "")
+            permits[slot.agent] = StepClaimStatus(
+                token=token, digest=digest, answer=self._one_off_step_answers.get(slot)
+            )
+        self._plans.one_off_step_permissions = permits
         return {name for name, permit in permits.items() if permit != before.get(name)}
 
-    def _send_plans(self, agents: set[str]) -> None:
+    def _send_agent_plans(self, agents: set[str]) -> None:
         for name in agents:
             if (address := self._children.find_address(format_supervisor_name(name))) is not None:
                 plan = self._plans.build_agent_plan(format_supervisor_name(name))
                 self._owner.send(address, ConfigureAgent(plan=plan))
-                self.send_job_record(name)
+                self.send_job_history(name)
 
-    def send_job_record(self, agent: str) -> None:
+    def send_job_history(self, agent: str) -> None:
         """Send a floating job's supervisor the job's history from etcd.
 
         Call this after each plan, because the job ignores histories of other fencing tokens.
         """
-        record, spec = self._stored_records.get(Slot(agent, 1)), self._plans.agents.get(format_supervisor_name(agent))
+        record, spec = (
+            self._job_histories_in_etcd.get(Slot(agent, 1)),
+            self._plans.agents.get(format_supervisor_name(agent)),
+        )
         if record is not None and spec is not None and spec.job:
             self._children.send(format_supervisor_name(agent), record)
 
@@ -169,14 +191,14 @@ class FloatingAgents:
         A call of `notify_coordinator` follows.
         """
         agent = parse_supervisor_name(message.agent)
-        self._applied_grants[agent] = message.grant
-        if message.record is not None:
-            self._desired_records[Slot(agent, 1)] = message.record
-        if message.step_request is not None or Slot(agent, 1) in self._step_requests:
-            self._step_requests[Slot(agent, 1)] = message.step_request
+        self._applied_grant_numbers[agent] = message.grant_number
+        if message.job_record is not None:
+            self._job_histories_to_store[Slot(agent, 1)] = message.job_record
+        if message.step_request is not None or Slot(agent, 1) in self._one_off_step_requests:
+            self._one_off_step_requests[Slot(agent, 1)] = message.step_request
         if message.step_result is not None:
-            self._step_results[Slot(agent, 1)] = message.step_result
-            self._update_step_permits()
+            self._one_off_step_results[Slot(agent, 1)] = message.step_result
+            self._update_one_off_step_permissions()
 
     def notify_coordinator(self, members: Mapping[str, MemberView], *, force: bool = False) -> None:
         """Report to the coordinator which floating members run here, if that has changed.
@@ -191,7 +213,7 @@ class FloatingAgents:
         self._ever_floating_agents |= names
         # Members of an agent that is still configured, but no longer floats, need no grant.
         agents = names | (self._ever_floating_agents - {agent.agent_type for agent in self._plans.spec.agents})
-        steps = self._list_step_slots()
+        steps = self._list_one_off_step_slots()
         # The member of a one-off step needs no claim while it waits.
         idle = {name for slot in steps if (name := f"{slot.agent}/1") in members and members[name].pid is None}
         up = (name for name, member in members.items() if member.state not in _INACTIVE_STATES and name not in idle)
@@ -199,14 +221,16 @@ class FloatingAgents:
         confirming = (
             name for name in names if self._get_child_state(format_supervisor_name(name)) is not ActorState.STOPPED
         )
-        confirmed = find_last_applied_grant(self._grant.number, confirming, self._applied_grants)
-        self._desired_records = {slot: record for slot, record in self._desired_records.items() if slot.agent in names}
-        requests = {slot: request for slot in steps if (request := self._step_requests.get(slot)) is not None}
-        needs = StepNeeds(slots=steps, requests=requests, results=dict(self._step_results))
-        report = RunningSlotsChanged(
-            running_slots=parse_slots(up, agents),
+        confirmed = find_last_applied_grant(self._grant.number, confirming, self._applied_grant_numbers)
+        self._job_histories_to_store = {
+            slot: record for slot, record in self._job_histories_to_store.items() if slot.agent in names
+        }
+        requests = {slot: request for slot in steps if (request := self._one_off_step_requests.get(slot)) is not None}
+        needs = OneOffStepNeeds(configured_steps=steps, requests=requests, results=dict(self._one_off_step_results))
+        report = RunningMembersChanged(
+            running_members=parse_floating_member_names(up, agents),
             applied_grant=confirmed,
-            records=dict(self._desired_records),
+            job_records=dict(self._job_histories_to_store),
             steps=needs,
         )
         # A stopping coordinator needs the report, too: it waits until no floating member runs here.
@@ -235,14 +259,14 @@ class FloatingAgents:
         if coordinator is None:
             return
         if before.stores[:1] != spec.stores[:1]:
-            self._children.replace(COORDINATOR, "its configuration changed")
+            self._children.replace_child(COORDINATOR, "its configuration changed")
         elif list_placeable_agents(before) != list_placeable_agents(spec):
             self._owner.send(coordinator, ConfigureCoordinator(floating_agents=list_placeable_agents(spec)))
 
     def _list_floating_agents(self) -> set[str]:
         return {agent.agent_type for agent in self._plans.spec.agents if agent.floating is not None}
 
-    def _list_step_slots(self) -> frozenset[Slot]:
+    def _list_one_off_step_slots(self) -> frozenset[Slot]:
         return frozenset(Slot(agent.agent_type, 1) for agent in self._plans.spec.agents if agent.step_digest)
 
     def _get_child_state(self, name: str) -> ActorState | None:

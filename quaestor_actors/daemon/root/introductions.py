@@ -8,28 +8,34 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.children import ChildActors
-from quaestor_actors.actors.messages.agent import ConfigureAgent, OpenAgent, RegistryAvailable
+from quaestor_actors.actors.messages.agent import AgentDependenciesMet, ConfigureAgent, RegistryAvailable
 from quaestor_actors.actors.messages.prober import ProberAvailable
-from quaestor_actors.actors.messages.registry import AnnounceRegistrations, FollowRegistry
+from quaestor_actors.actors.messages.registry import AnnounceRegistrations, SubscribeToRegistry
 from quaestor_actors.actors.messages.supervision import CarriedAddress
 from quaestor_actors.actors.messages.view import MemberView
-from quaestor_actors.daemon.root.agent_order import AgentOrder
-from quaestor_actors.daemon.root.child_plans import COORDINATOR, PROBER, REGISTRY, ChildPlans, parse_supervisor_name
-from quaestor_actors.daemon.root.floating_agents import FloatingAgents
+from quaestor_actors.daemon.root.agent_order import AgentStartOrder
+from quaestor_actors.daemon.root.child_plans import (
+    COORDINATOR,
+    PROBER_ACTOR_NAME,
+    REGISTRY_ACTOR_NAME,
+    ChildActorPlanner,
+    parse_supervisor_name,
+)
+from quaestor_actors.daemon.root.floating_agents import FloatingAgentManager
 from quaestor_actors.daemon.root.pending_commands import PendingCommands
 
 
-class ChildIntroductions:
+class ChildActorConnector:
     """Connects the agents with the prober and the registry, and the balancers with the registry."""
 
     def __init__(
         self,
         owner: TreeActor,
-        plans: ChildPlans,
+        plans: ChildActorPlanner,
         children: ChildActors,
         members: Mapping[str, MemberView],
-        order: AgentOrder,
-        floating_agents: FloatingAgents,
+        order: AgentStartOrder,
+        floating_agents: FloatingAgentManager,
         commands: PendingCommands,
     ) -> None:
         """Store the root's components that a new child actor is connected with.
@@ -40,7 +46,7 @@ class ChildIntroductions:
         self._plans = plans
         self._children = children
         self._members = members
-        self._order = order
+        self._agent_start_order = order
         self._floating_agents = floating_agents
         self._commands = commands
         self._registry_epoch = 0
@@ -48,7 +54,7 @@ class ChildIntroductions:
 
         The registry orders the agents' messages by it.
         """
-        self._known_to_registry: set[str] = set()
+        self._registered_supervisors: set[str] = set()
         """The supervisors that may have sent registrations to the registry."""
 
     def on_child_ready(self, name: str, address: ActorAddress | CarriedAddress) -> None:
@@ -65,49 +71,51 @@ class ChildIntroductions:
 
         Their last supervisor may have ended without doing so.
         """
-        for name in self._known_to_registry - self._children.state.children.keys():
-            self._known_to_registry.discard(name)
-            if (registry := self._children.find_address(REGISTRY)) is not None:
+        for name in self._registered_supervisors - self._children.state.children.keys():
+            self._registered_supervisors.discard(name)
+            if (registry := self._children.find_address(REGISTRY_ACTOR_NAME)) is not None:
                 self._registry_epoch += 1
                 owner, epoch = parse_supervisor_name(name), self._registry_epoch
                 self._owner.send(registry, AnnounceRegistrations(owner=owner, epoch=epoch, registrations=()))
 
     def _connect_prober(self, name: str) -> None:
         """Tell a newly started supervisor the prober's address, or tell all supervisors if the prober is new."""
-        if (prober := self._children.find_address(PROBER)) is None:
+        if (prober := self._children.find_address(PROBER_ACTOR_NAME)) is None:
             return
-        message = ProberAvailable(prober=prober, incarnation=self._children.state.children[PROBER].incarnation)
-        for supervisor in _select_clients(self._plans.agents, server=PROBER, new_child=name):
+        message = ProberAvailable(
+            prober=prober, incarnation=self._children.state.children[PROBER_ACTOR_NAME].incarnation
+        )
+        for supervisor in _select_actors_to_connect(self._plans.agents, server=PROBER_ACTOR_NAME, new_child=name):
             self._children.send(supervisor, message)
 
     def _connect_registry(self, name: str) -> None:
         """Connect a newly started supervisor or balancer to the registry, or all of them if the registry is new."""
-        if (registry := self._children.find_address(REGISTRY)) is None:
+        if (registry := self._children.find_address(REGISTRY_ACTOR_NAME)) is None:
             return
-        supervisors = _select_clients(self._plans.agents, server=REGISTRY, new_child=name)
-        self._known_to_registry.update(supervisors)
+        supervisors = _select_actors_to_connect(self._plans.agents, server=REGISTRY_ACTOR_NAME, new_child=name)
+        self._registered_supervisors.update(supervisors)
         for supervisor in self._children.list_addresses(supervisors):
             self._registry_epoch += 1
             self._owner.send(supervisor, RegistryAvailable(registry=registry, epoch=self._registry_epoch))
-        balancers = _select_clients(self._plans.balancers, server=REGISTRY, new_child=name)
+        balancers = _select_actors_to_connect(self._plans.balancers, server=REGISTRY_ACTOR_NAME, new_child=name)
         for follower in self._children.list_addresses(balancers):
-            self._owner.send(registry, FollowRegistry(follower=follower))
+            self._owner.send(registry, SubscribeToRegistry(follower=follower))
 
     def _send_missed_changes(self, name: str, address: ActorAddress | CarriedAddress) -> None:
         """Send an agent the changes that came while its supervisor was being created."""
         agent = self._plans.agents.get(name)
         if agent is None:
             return
-        if (current := self._plans.build_agent_plan(name)) != self._plans.initial_plans[name]:
+        if (current := self._plans.build_agent_plan(name)) != self._plans.initial_agent_plans[name]:
             self._owner.send(address, ConfigureAgent(plan=current))
-        if self._order.may_start(agent.agent_type):
-            self._owner.send(address, OpenAgent())
-        self._floating_agents.send_job_record(agent.agent_type)
+        if self._agent_start_order.may_start(agent.agent_type):
+            self._owner.send(address, AgentDependenciesMet())
+        self._floating_agents.send_job_history(agent.agent_type)
         for command in self._commands.list_commands_to_resend(name, self._members):
             self._owner.send(address, command)
 
 
-def _select_clients(clients: Collection[str], *, server: str, new_child: str) -> Collection[str]:
+def _select_actors_to_connect(clients: Collection[str], *, server: str, new_child: str) -> Collection[str]:
     """Return the actors that must be connected with a server actor after a child has started.
 
     These are all clients if the child is the server itself, and otherwise at most the new child.

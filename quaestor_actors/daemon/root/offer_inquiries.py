@@ -14,19 +14,19 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.children import ChildActors
-from quaestor_actors.actors.messages.hosts import HOST_TIMEOUT_S, ForwardedRequest
-from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest, OffersWanted, merge_objections
+from quaestor_actors.actors.messages.hosts import HOST_REPLY_TIMEOUT_S, ForwardedRequest
+from quaestor_actors.actors.messages.offers import AgentOffersRequest, OffersReply, OffersRequest, merge_objections
 from quaestor_actors.actors.messages.supervision import CarriedAddress
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.core.hosts import inquiry
 from quaestor_actors.core.hosts.inquiry import MultiHostRequest
 from quaestor_actors.core.location import join_address
-from quaestor_actors.core.offer_question import MAX_REPLACED_ADDRESSES
-from quaestor_actors.daemon.root.child_plans import HOSTS, REGISTRY, ChildPlans
+from quaestor_actors.core.offer_question import MAX_REPLACED_ADDRESSES_PER_QUERY
+from quaestor_actors.daemon.root.child_plans import HOSTS_ACTOR_NAME, REGISTRY_ACTOR_NAME, ChildActorPlanner
 
 WAKE_KEY = "offers"
 
-HOST_INQUIRY_TIMEOUT_S, AGENT_INQUIRY_TIMEOUT_S = HOST_TIMEOUT_S / 2, HOST_TIMEOUT_S * 1.5
+HOST_OFFER_REQUEST_TIMEOUT_S, AGENT_OFFER_REQUEST_TIMEOUT_S = HOST_REPLY_TIMEOUT_S / 2, HOST_REPLY_TIMEOUT_S * 1.5
 """The seconds that the root waits for answers about offers, when another host or an agent has asked.
 
 The timeout of the hosts actor lies between them, so each can name who is silent.
@@ -34,24 +34,24 @@ The timeout of the hosts actor lies between them, so each can name who is silent
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _PendingOfferInquiry:
+class _PendingOfferRequest:
     """A request about offered locations that some child actors have not answered yet."""
 
     request: OffersRequest
     reply_to: ActorAddress | CarriedAddress
     timeout_objections: Mapping[str, str]
     """The objection to report for each asked child actor if it does not answer in time."""
-    inquiry: MultiHostRequest
+    child_answers: MultiHostRequest
 
 
-class OfferInquiries:
+class OfferRequestAggregator:
     """Asks the root's children whether locations are offered to clients, and merges their answers.
 
-    The root passes its messages to `handle`, and calls `wake` for `WAKE_KEY`.
+    The root passes its messages to `handle`, and calls `reply_to_finished_requests` for `WAKE_KEY`.
     """
 
     def __init__(
-        self, owner: ProcessActor, plans: ChildPlans, children: ChildActors, members: Mapping[str, MemberView]
+        self, owner: ProcessActor, plans: ChildActorPlanner, children: ChildActors, members: Mapping[str, MemberView]
     ) -> None:
         """Store the root's components that answer requests about offers.
 
@@ -61,35 +61,37 @@ class OfferInquiries:
         self._plans = plans
         self._children = children
         self._members = members
-        self._pending_inquiries: dict[str, _PendingOfferInquiry] = {}
+        self._pending_requests: dict[str, _PendingOfferRequest] = {}
         """The requests about offers that wait for answers, by request number."""
-        self._last_inquiry_number = 0
+        self._last_request_number = 0
 
-    def handle(self, message: OffersWanted | OffersRequest | OffersReply, sender: ActorAddress) -> None:
+    def handle(self, message: AgentOffersRequest | OffersRequest | OffersReply, sender: ActorAddress) -> None:
         """Forward a new request about offers to the child actors, or record a child's answer."""
         match message:
-            case OffersWanted():
-                self._ask_for_agent(message)
+            case AgentOffersRequest():
+                self._handle_agent_request(message)
             case OffersRequest():
-                self._ask_children(message, sender, self._plans.balancers, timeout_s=HOST_INQUIRY_TIMEOUT_S)
+                self._ask_children(message, sender, self._plans.balancers, timeout_s=HOST_OFFER_REQUEST_TIMEOUT_S)
             case OffersReply():
                 number, _, name = message.request_id.partition(" ")
-                if (pending := self._pending_inquiries.get(number)) is not None:
-                    self._pending_inquiries[number] = replace(
-                        pending, inquiry=inquiry.add_answer(pending.inquiry, name, message)
+                if (pending := self._pending_requests.get(number)) is not None:
+                    self._pending_requests[number] = replace(
+                        pending, child_answers=inquiry.add_answer(pending.child_answers, name, message)
                     )
             case _:
                 assert_never(message)
-        self.wake()
+        self.reply_to_finished_requests()
 
-    def wake(self) -> None:
+    def reply_to_finished_requests(self) -> None:
         """Reply to the requests about offers that have all their answers or have timed out."""
         now = self._owner.env.clock()
-        for number in [number for number, pending in self._pending_inquiries.items() if pending.inquiry.is_over(now)]:
-            pending = self._pending_inquiries.pop(number)
-            count, answers = len(pending.request.questions), pending.inquiry.answers
+        for number in [
+            number for number, pending in self._pending_requests.items() if pending.child_answers.is_finished(now)
+        ]:
+            pending = self._pending_requests.pop(number)
+            count, answers = len(pending.request.questions), pending.child_answers.answers
             found = (
-                ("" if name == HOSTS else f"{name} ", answers[name].objections)
+                ("" if name == HOSTS_ACTOR_NAME else f"{name} ", answers[name].objections)
                 if name in answers
                 else (f"the actor {name} ", (silence,) * count)
                 for name, silence in pending.timeout_objections.items()
@@ -98,9 +100,9 @@ class OfferInquiries:
             frontends = [
                 name
                 for name in pending.timeout_objections
-                if name != HOSTS and name in answers and answers[name].counted
+                if name != HOSTS_ACTOR_NAME and name in answers and answers[name].counted
             ]
-            sources = [*frontends[:1], *answers.keys() & {HOSTS}]
+            sources = [*frontends[:1], *answers.keys() & {HOSTS_ACTOR_NAME}]
             reply = OffersReply(
                 request_id=pending.request.request_id,
                 objections=merge_objections(count, found),
@@ -108,24 +110,28 @@ class OfferInquiries:
             )
             self._owner.send(pending.reply_to, reply)
         self._owner.wake_at(
-            WAKE_KEY, min((each.inquiry.deadline for each in self._pending_inquiries.values()), default=None)
+            WAKE_KEY, min((each.child_answers.deadline for each in self._pending_requests.values()), default=None)
         )
 
-    def _ask_for_agent(self, wanted: OffersWanted) -> None:
+    def _handle_agent_request(self, wanted: AgentOffersRequest) -> None:
         if (supervisor := self._children.find_address(wanted.agent)) is None:
             return
         spec, names = self._plans.spec, self._plans.balancers
         if spec.stores:
             # Without a store, nobody else knows the locations of this host. Its outage explains their objections.
-            names = [*names, REGISTRY, *([HOSTS] if spec.has_other_hosts else [])]
-        leaving = {each.service: self._list_leaving_addresses(each.service) for each in wanted.questions}
+            names = [*names, REGISTRY_ACTOR_NAME, *([HOSTS_ACTOR_NAME] if spec.has_other_hosts else [])]
+        leaving = {each.service: self._list_addresses_being_removed(each.service) for each in wanted.questions}
         questions = tuple(replace(each, replaced=each.replaced + leaving[each.service]) for each in wanted.questions)
-        services = dict.fromkeys(service for service, _ in wanted.watched_places if wanted.is_new)
-        old = tuple((service, address) for service in services for address in self._list_leaving_addresses(service))
-        request = OffersRequest(request_id=wanted.request_id, questions=questions, watched=wanted.watched_places + old)
-        self._ask_children(request, supervisor, names, timeout_s=AGENT_INQUIRY_TIMEOUT_S)
+        services = dict.fromkeys(service for service, _ in wanted.watched_addresses if wanted.is_new)
+        old = tuple(
+            (service, address) for service in services for address in self._list_addresses_being_removed(service)
+        )
+        request = OffersRequest(
+            request_id=wanted.request_id, questions=questions, watched=wanted.watched_addresses + old
+        )
+        self._ask_children(request, supervisor, names, timeout_s=AGENT_OFFER_REQUEST_TIMEOUT_S)
 
-    def _list_leaving_addresses(self, service: str) -> tuple[str, ...]:
+    def _list_addresses_being_removed(self, service: str) -> tuple[str, ...]:
         """Return the addresses of a service's members that the current change will remove when it commits."""
         changes = self._plans.changes
         old = {
@@ -139,24 +145,26 @@ class OfferInquiries:
         }
         members = (self._members.get(name) for name in sorted(old - new))
         addresses = (join_address(each.host, each.port) for each in members if each and each.pid and each.port)
-        return tuple(islice(addresses, MAX_REPLACED_ADDRESSES))
+        return tuple(islice(addresses, MAX_REPLACED_ADDRESSES_PER_QUERY))
 
     def _ask_children(
         self, request: OffersRequest, reply_to: ActorAddress | CarriedAddress, names: list[str], *, timeout_s: float
     ) -> None:
-        self._last_inquiry_number += 1
+        self._last_request_number += 1
         running = {name: address for name in names if (address := self._children.find_address(name)) is not None}
         for name, address in running.items():
-            numbered = replace(request, request_id=f"{self._last_inquiry_number} {name}")
+            numbered = replace(request, request_id=f"{self._last_request_number} {name}")
             self._owner.send(
                 address,
-                ForwardedRequest(request=numbered, reply_to=self._owner.myAddress) if name == HOSTS else numbered,
+                ForwardedRequest(request=numbered, reply_to=self._owner.myAddress)
+                if name == HOSTS_ACTOR_NAME
+                else numbered,
             )
         # Clients of a balancer that is being restarted still use what it has told them.
         timeout_objections = {
             name: f"does not answer within {timeout_s:g} s" if name in running else "does not run" for name in names
         }
-        begun = inquiry.begin_request(running, now=self._owner.env.clock(), timeout_s=timeout_s)
-        self._pending_inquiries[str(self._last_inquiry_number)] = _PendingOfferInquiry(
-            request=request, reply_to=reply_to, timeout_objections=timeout_objections, inquiry=begun
+        begun = inquiry.begin_multi_host_request(running, now=self._owner.env.clock(), timeout_s=timeout_s)
+        self._pending_requests[str(self._last_request_number)] = _PendingOfferRequest(
+            request=request, reply_to=reply_to, timeout_objections=timeout_objections, child_answers=begun
         )

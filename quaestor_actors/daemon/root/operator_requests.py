@@ -12,7 +12,11 @@ from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages.agent import CommandMembers, MemberCommand
 from quaestor_actors.actors.messages.balancer import ListLoads, ListXdsClients
-from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest, ConfigurationWanted
+from quaestor_actors.actors.messages.configuration import (
+    ConfigurationReply,
+    ConfigurationRequest,
+    ForwardConfigurationRequest,
+)
 from quaestor_actors.actors.messages.hosts import ForwardedRequest, HostsReply, HostsRequest
 from quaestor_actors.actors.messages.launcher import ReloadRequested
 from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
@@ -30,24 +34,29 @@ from quaestor_actors.actors.messages.records import EventsRequest, OutputRequest
 from quaestor_actors.actors.messages.registry import ListRegistrations
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.adapters.records import runtime_directory
-from quaestor_actors.core.etcd.agent import ETCD_MEMBER
+from quaestor_actors.core.etcd.agent import ETCD_MEMBER_NAME
 from quaestor_actors.core.hosts import selector
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.core.wire_message import fill_missing_fields
-from quaestor_actors.daemon.root.child_plans import API, HOSTS, REGISTRY, ChildPlans
+from quaestor_actors.daemon.root.child_plans import (
+    API_ACTOR_NAME,
+    HOSTS_ACTOR_NAME,
+    REGISTRY_ACTOR_NAME,
+    ChildActorPlanner,
+)
 from quaestor_actors.daemon.root.pending_commands import PendingCommands
 from quaestor_actors.daemon.root.updates import UpdateSender
 
 
-class OperatorRequests:
+class OperatorRequestRouter:
     """Forwards each operator request to the actor that handles it, or replies itself if that actor is down."""
 
     def __init__(
         self,
         owner: TreeActor,
-        plans: ChildPlans,
+        plans: ChildActorPlanner,
         children: ChildActors,
         members: Mapping[str, MemberView],
         launcher: UpdateSender,
@@ -66,7 +75,7 @@ class OperatorRequests:
         self._commands = commands
         self._directory = directory
 
-    def command_members(self, request: CommandRequest) -> CommandReply:
+    def send_command_to_members(self, request: CommandRequest) -> CommandReply:
         """Send a command to the supervisors of the selected members, unless a selector is unknown."""
         chosen = selector.select_members(request.selectors, self._members)
         for name, agent in self._plans.agents.items():
@@ -78,7 +87,9 @@ class OperatorRequests:
             ):
                 continue
             record = dict(request.records).get(agent.agent_type, "")
-            command = CommandMembers(command=request.command, members=members, by=request.by, record=record)
+            command = CommandMembers(
+                command=request.command, members=members, requested_by=request.by, backup_job_history=record
+            )
             # If the agent's supervisor ends before it has carried out the command, its successor gets it.
             self._children.send(name, self._commands.add(name, command, self._members))
         return CommandReply(request_id=request.request_id, members=chosen.members, unknown=chosen.unknown_selectors)
@@ -86,11 +97,11 @@ class OperatorRequests:
     def restart_etcd(self, reason: str) -> None:
         """Restart this host's etcd at the keeper's request, as if an operator had commanded it."""
         # An etcd that does not run does the same at its next start, and one that an operator has stopped stays so.
-        member = self._members.get(ETCD_MEMBER)
+        member = self._members.get(ETCD_MEMBER_NAME)
         if member is not None and member.pid is not None and member.state != MemberState.STOPPING:
             by = f"the keeper, as {reason}"
-            self.command_members(
-                CommandRequest(request_id="", command=MemberCommand.RESTART, selectors=(ETCD_MEMBER,), by=by)
+            self.send_command_to_members(
+                CommandRequest(request_id="", command=MemberCommand.RESTART, selectors=(ETCD_MEMBER_NAME,), by=by)
             )
 
     def forward_to_launcher(self, request: ReloadRequest | ConfigurationRequest, sender: ActorAddress) -> None:
@@ -99,18 +110,23 @@ class OperatorRequests:
             # An earlier version sends fewer fields.
             fill_missing_fields(request)
             self._launcher.send(
-                ReloadRequested(step=request.step, by=request.by, entry=request.entry, canary=request.canary)
+                ReloadRequested(
+                    step=request.step,
+                    requested_by=request.by,
+                    history_entry_number=request.entry,
+                    canary=request.canary,
+                )
             )
             self._owner.send(sender, ReloadReply(request_id=request.request_id))
         elif runtime_directory.find_launcher_pid(self._directory) is not None:
-            self._launcher.send(ConfigurationWanted(request=request, reply_to=sender))
+            self._launcher.send(ForwardConfigurationRequest(request=request, reply_to=sender))
         else:
             refusal = "its launcher was killed, and reads nothing; start the cluster there again"
             self._owner.send(sender, ConfigurationReply(request_id=request.request_id, refusal=refusal))
 
     def forward_to_registry(self, request: RegistryRequest, sender: ActorAddress) -> None:
         """Forward a request for the list of registrations to the registry."""
-        self._children.send(REGISTRY, ListRegistrations(request_id=request.request_id, reply_to=sender))
+        self._children.send(REGISTRY_ACTOR_NAME, ListRegistrations(request_id=request.request_id, reply_to=sender))
 
     def forward_to_balancers(self, request: LoadsRequest | XdsClientsRequest, sender: ActorAddress) -> None:
         """Forward a request for members' loads or for the xDS clients to the balancers."""
@@ -119,7 +135,10 @@ class OperatorRequests:
         elif running := self._children.list_addresses(self._plans.balancers):
             first, *others = running
             ask = ListXdsClients(
-                request_id=request.request_id, reply_to=sender, about=request.about, remaining_frontends=tuple(others)
+                request_id=request.request_id,
+                reply_to=sender,
+                service_filter=request.about,
+                remaining_frontends=tuple(others),
             )
             self._owner.send(first, ask)
         else:
@@ -131,7 +150,7 @@ class OperatorRequests:
         request_id, addresses = request.request_id, request.addresses or tuple(own)
         # With a shared store, the clients of this host's members may report to the balancer of any host.
         needs_all_hosts = self._plans.spec.stores and addresses and not request.addresses
-        if needs_all_hosts and (hosts := self._children.find_address(HOSTS)) is not None:
+        if needs_all_hosts and (hosts := self._children.find_address(HOSTS_ACTOR_NAME)) is not None:
             self._owner.send(hosts, ForwardedRequest(request=replace(request, addresses=addresses), reply_to=sender))
         elif running := self._children.list_addresses(self._plans.balancers):
             # All frontends know the same.
@@ -144,14 +163,14 @@ class OperatorRequests:
         self, request: HostsRequest | EventsRequest | OutputRequest, sender: ActorAddress
     ) -> None:
         """Forward a request that concerns other hosts, or comes from one, to the hosts actor."""
-        if (hosts := self._children.find_address(HOSTS)) is not None:
+        if (hosts := self._children.find_address(HOSTS_ACTOR_NAME)) is not None:
             self._owner.send(hosts, ForwardedRequest(request=request, reply_to=sender))
         elif isinstance(request, HostsRequest):
             self._owner.send(sender, HostsReply(request_id=request.request_id))
 
     def forward_to_observer(self, request: ObservationRequest | UsageRequest, sender: ActorAddress) -> None:
         """Forward a request for the host's recorded state or resource usage to the API actor's observer."""
-        if (api := self._children.find_address(API)) is not None:
+        if (api := self._children.find_address(API_ACTOR_NAME)) is not None:
             self._owner.send(api, ForwardedRequest(request=request, reply_to=sender))
         elif isinstance(request, UsageRequest):
             refusal = f"{self._plans.spec.host} keeps no last hour, because its API does not run"

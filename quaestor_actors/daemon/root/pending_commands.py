@@ -53,7 +53,11 @@ class PendingCommands:
         return [
             replace(pending.command, members=left)
             for pending in self._commands_by_supervisor.get(supervisor, ())
-            if (left := tuple(name for name in pending.command.members if not _is_done(pending, members.get(name))))
+            if (
+                left := tuple(
+                    name for name in pending.command.members if not _is_restart_already_done(pending, members.get(name))
+                )
+            )
         ]
 
     def retain_supervisors(self, supervisors: set[str]) -> None:
@@ -63,7 +67,7 @@ class PendingCommands:
         }
 
 
-def _is_done(pending: _PendingCommand, member: MemberView | None) -> bool:
+def _is_restart_already_done(pending: _PendingCommand, member: MemberView | None) -> bool:
     if pending.command.command not in _RESTART_COMMANDS or member is None:
         return False
     return member.incarnation > pending.incarnations.get(member.member, 0)

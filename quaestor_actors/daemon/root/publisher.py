@@ -9,10 +9,10 @@ from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.core.tree import silence
-from quaestor_actors.daemon.root.agent_order import AgentOrder
-from quaestor_actors.daemon.root.child_plans import AGENTS, PROBER
-from quaestor_actors.daemon.root.floating_agents import FloatingAgents
-from quaestor_actors.daemon.root.updates import TreeFollowers
+from quaestor_actors.daemon.root.agent_order import AgentStartOrder
+from quaestor_actors.daemon.root.child_plans import AGENTS_CARRIER_NAME, PROBER_ACTOR_NAME
+from quaestor_actors.daemon.root.floating_agents import FloatingAgentManager
+from quaestor_actors.daemon.root.updates import TreeSubscribers
 from quaestor_actors.daemon.root.view import RootView
 
 
@@ -24,15 +24,15 @@ class TreePublisher:
         owner: TreeActor,
         children: ChildActors,
         view: RootView,
-        followers: TreeFollowers,
-        order: AgentOrder,
-        floating_agents: FloatingAgents,
+        followers: TreeSubscribers,
+        order: AgentStartOrder,
+        floating_agents: FloatingAgentManager,
     ) -> None:
         self._owner = owner
         self._children = children
         self._view = view
-        self._followers = followers
-        self._order = order
+        self._tree_subscribers = followers
+        self._agent_start_order = order
         self._floating_agents = floating_agents
         self._status_requests: list[tuple[str, ActorAddress]] = []
         """The status requests that wait for the result of a liveness check of the supervisors' carrier.
@@ -46,29 +46,29 @@ class TreePublisher:
         Their reports are passed on only after that.
         """
         self._status_requests.append((request.request_id, sender))
-        for name in (AGENTS, PROBER):
+        for name in (AGENTS_CARRIER_NAME, PROBER_ACTOR_NAME):
             child = self._children.state.children.get(name)
             if child is not None and silence.is_ping_due(child, self._owner.env.clock()):
                 self._children.check_liveness(name)
 
     def answer_status_requests(self) -> None:
         """Answer the queued status requests, unless a ping of the carrier or the prober is still pending."""
-        if self._status_requests and not self._view.awaits_answer:
+        if self._status_requests and not self._view.awaits_liveness_reply:
             requests, self._status_requests, tree = self._status_requests, [], self._build_tree_view()
             for request_id, sender in requests:
                 self._owner.send(sender, StatusReply(request_id=request_id, tree=tree))
 
-    def add_follower(self, name: str, address: ActorAddress) -> None:
+    def add_subscriber(self, name: str, address: ActorAddress) -> None:
         """Subscribe a child actor to the tree's changes, and send it the current state in full."""
-        self._followers.add_child(name, address)
+        self._tree_subscribers.add_child(name, address)
         self._owner.send(address, StatusReply(request_id="", tree=self._build_tree_view()))
 
     def publish_changes(self) -> None:
         """Send the subscribers and the coordinator the changes of the tree since the last call."""
-        self._followers.notify(self._view.remove_members_without_agent())
-        self._followers.notify(self._view.detect_silent_actors())
+        self._tree_subscribers.notify(self._view.remove_members_without_agent())
+        self._tree_subscribers.notify(self._view.detect_silent_actors())
         self._floating_agents.notify_coordinator(self._view.members)
-        self._followers.notify(self._view.collect_changes(self._order.state))
+        self._tree_subscribers.notify(self._view.collect_actor_and_agent_changes(self._agent_start_order.state))
 
     def _build_tree_view(self) -> TreeView:
-        return self._view.build_tree_view(self._order.state, self._floating_agents.view)
+        return self._view.build_tree_view(self._agent_start_order.state, self._floating_agents.view)

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.environment import PortOperations
-from quaestor_actors.actors.messages.launcher import AgentScaled, ChangeJudged, ReloadSpec, SpecReloaded
+from quaestor_actors.actors.messages.launcher import AgentScaled, ReloadSpec, SpecReloaded, TrialVerdictReached
 from quaestor_actors.actors.messages.operator import PlanReply, PlanRequest, ScaleReply, ScaleRequest
 from quaestor_actors.actors.messages.view import ConfigurationView
 from quaestor_actors.core.changes.plan import ChangePlan, build_plan
@@ -14,13 +14,13 @@ from quaestor_actors.core.changes.planning import plan_change
 from quaestor_actors.core.changes.scaling import Unscalable
 from quaestor_actors.core.states import AgentPhase
 from quaestor_actors.core.wire_message import fill_missing_fields
-from quaestor_actors.daemon.root.agent_order import AgentOrder
-from quaestor_actors.daemon.root.child_plans import ChildPlans, format_supervisor_name
+from quaestor_actors.daemon.root.agent_order import AgentStartOrder
+from quaestor_actors.daemon.root.child_plans import ChildActorPlanner, format_supervisor_name
 from quaestor_actors.daemon.root.events import RootEventRecorder
-from quaestor_actors.daemon.root.floating_agents import FloatingAgents
+from quaestor_actors.daemon.root.floating_agents import FloatingAgentManager
 from quaestor_actors.daemon.root.running_members import describe_members
 from quaestor_actors.daemon.root.spec_applier import SpecApplier
-from quaestor_actors.daemon.root.updates import TreeFollowers
+from quaestor_actors.daemon.root.updates import TreeSubscribers
 from quaestor_actors.daemon.root.view import RootView
 
 
@@ -32,22 +32,22 @@ class Reconfigurer:
 
     def __init__(
         self,
-        plans: ChildPlans,
+        plans: ChildActorPlanner,
         children: ChildActors,
         view: RootView,
-        followers: TreeFollowers,
+        followers: TreeSubscribers,
         events: RootEventRecorder,
-        order: AgentOrder,
-        floating_agents: FloatingAgents,
+        order: AgentStartOrder,
+        floating_agents: FloatingAgentManager,
         applier: SpecApplier,
     ) -> None:
         self._plans = plans
         self._changes = plans.changes
         self._children = children
         self._view = view
-        self._followers = followers
+        self._tree_subscribers = followers
         self._events = events
-        self._order = order
+        self._agent_start_order = order
         self._floating_agents = floating_agents
         self._applier = applier
         self._reloads_received = 0
@@ -56,7 +56,11 @@ class Reconfigurer:
     def plan(self, request: PlanRequest, ports: PortOperations) -> PlanReply:
         """Return what a specification would change."""
         fill_missing_fields(request.spec)
-        done = {name for name, agent in self._order.state.agents.items() if agent.report.phase is AgentPhase.DONE}
+        done = {
+            name
+            for name, agent in self._agent_start_order.state.agents.items()
+            if agent.report.phase is AgentPhase.DONE
+        }
         members = describe_members(self._view.members.values(), done, request.spec, ports)
         planned = plan_change(self._changes.desired_spec, self._changes.change, request.spec, members)
         return PlanReply(request_id=request.request_id, plan=planned.plan)
@@ -65,10 +69,10 @@ class Reconfigurer:
         """Put a specification from the launcher in force, unless its plan says that the change is refused."""
         self._reloads_received += 1
         if not message.is_same_spec:
-            self._view.reloads += 1
+            self._view.reload_count += 1
             found = message.plan or build_plan(self._plans.spec, message.spec)
             self._events.record_reload(found)
-            self._followers.launcher.send(SpecReloaded(plan=found))
+            self._tree_subscribers.launcher.send(SpecReloaded(plan=found))
             if found.refusal is not None:
                 return
         self._applier.apply(message.spec, message.change)
@@ -81,15 +85,15 @@ class Reconfigurer:
         if scaled.plan.actions:
             self._events.record_scaling(request.agent, scaled.plan, by=request.by)
             message = AgentScaled(
-                before=self._changes.desired_spec,
+                previous_spec=self._changes.desired_spec,
                 after=scaled.desired_spec,
                 plan=scaled.plan,
                 agent=request.agent,
                 count=request.count,
                 reloads_received=self._reloads_received,
-                by=request.by,
+                scaled_by=request.by,
             )
-            self._followers.launcher.send(message)
+            self._tree_subscribers.launcher.send(message)
             self._applier.apply(scaled.desired_spec, scaled.change, by=request.by)
         return ScaleReply(request_id=request.request_id, plan=scaled.plan)
 
@@ -97,15 +101,15 @@ class Reconfigurer:
         """Start the next steps of the configuration change, and send the launcher the verdict once there is one."""
         if self._children.state.is_stopping:
             return
-        if self._changes.forget_finished_runs(self._order.state, self._view.members):
+        if self._changes.forget_finished_runs(self._agent_start_order.state, self._view.members):
             self._applier.apply(self._changes.desired_spec, self._changes.change)
         unplaced = () if self._changes.progress is None else self._floating_agents.find_unplaced_agents()
-        names, verdict = self._changes.advance(self._order.state, self._plans.agents.values(), unplaced)
+        names, verdict = self._changes.advance(self._agent_start_order.state, self._plans.agents.values(), unplaced)
         for supervisor in map(format_supervisor_name, names | self._applier.update_hold_reasons()):
             if supervisor in self._plans.agents:
-                self._applier.send_plan(self._plans.build_agent_plan(supervisor))
+                self._applier.send_agent_plan(self._plans.build_agent_plan(supervisor))
         if verdict is not None:
-            self._followers.launcher.send(ChangeJudged(verdict=verdict))
+            self._tree_subscribers.launcher.send(TrialVerdictReached(verdict=verdict))
         current = self._view.configuration
         if current is not None and self._changes.describe_step(current.number) not in {None, current.step}:
             self.publish_configuration(current)
@@ -113,4 +117,4 @@ class Reconfigurer:
     def publish_configuration(self, configuration: ConfigurationView) -> None:
         """Publish the latest configuration's state to subscribers, with the current step of its change."""
         step = self._changes.describe_step(configuration.number) or ""
-        self._followers.notify(self._view.set_configuration(replace(configuration, step=step)))
+        self._tree_subscribers.notify(self._view.set_configuration(replace(configuration, step=step)))

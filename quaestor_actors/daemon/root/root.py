@@ -16,14 +16,14 @@ from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages.agent import AgentChanged
 from quaestor_actors.actors.messages.balancer import BalancerChanged
-from quaestor_actors.actors.messages.configuration import ConfigurationAnswered, ConfigurationRequest
+from quaestor_actors.actors.messages.configuration import ConfigurationRequest, ForwardConfigurationReply
 from quaestor_actors.actors.messages.coordinator import CoordinationReported
 from quaestor_actors.actors.messages.hosts import HostsChanged, HostsRequest
-from quaestor_actors.actors.messages.keeper import EtcdWaitReported, RestartEtcd
-from quaestor_actors.actors.messages.launcher import Ping, Pong, ReloadSpec, ShowConfiguration, StartRoot
+from quaestor_actors.actors.messages.keeper import EtcdUnavailabilityReported, RestartEtcd
+from quaestor_actors.actors.messages.launcher import Ping, Pong, ReloadSpec, StartRoot, UpdateConfigurationView
 from quaestor_actors.actors.messages.loads import LoadsRequest
 from quaestor_actors.actors.messages.observer import ObservationRequest, UsageRequest
-from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest, OffersWanted
+from quaestor_actors.actors.messages.offers import AgentOffersRequest, OffersReply, OffersRequest
 from quaestor_actors.actors.messages.operator import (
     CommandRequest,
     EndRequest,
@@ -34,30 +34,30 @@ from quaestor_actors.actors.messages.operator import (
     XdsClientsRequest,
 )
 from quaestor_actors.actors.messages.records import EventsRequest, OutputRequest
-from quaestor_actors.actors.messages.registry import RegistryReported
-from quaestor_actors.actors.messages.status import FollowTree, StatusRequest
-from quaestor_actors.actors.messages.supervision import ActorReady, PortReported, SetLogLevel, StopActor
+from quaestor_actors.actors.messages.registry import RegistryStatusReported
+from quaestor_actors.actors.messages.status import StatusRequest, SubscribeToTree
+from quaestor_actors.actors.messages.supervision import ActorReady, ListenStatusReported, SetLogLevel, StopActor
 from quaestor_actors.actors.messages.user_actor import FindActor, FindActorOnThisHost
 from quaestor_actors.adapters.records.counter_file import remove_counter_files
-from quaestor_actors.adapters.records.term_file import TermFile
-from quaestor_actors.core.hosts.grants import Grant, JobRecordsStored, StepsAnswered
-from quaestor_actors.core.hosts.membership import ROOT_CAPABILITY
+from quaestor_actors.adapters.records.term_file import LeaseTermFile
+from quaestor_actors.core.hosts.grants import FloatingMemberGrant, JobRecordsStored, StepAnswersReceived
+from quaestor_actors.core.hosts.membership import ROOT_ADDRESS_CAPABILITY
 from quaestor_actors.daemon.root import offer_inquiries
 from quaestor_actors.daemon.root import view as root_view
-from quaestor_actors.daemon.root.agent_order import AgentOrder
-from quaestor_actors.daemon.root.child_plans import ChildPlans
-from quaestor_actors.daemon.root.child_reports import ChildReports
-from quaestor_actors.daemon.root.cluster_stop import ClusterStop
+from quaestor_actors.daemon.root.agent_order import AgentStartOrder
+from quaestor_actors.daemon.root.child_plans import ChildActorPlanner
+from quaestor_actors.daemon.root.child_reports import ChildReportDispatcher
+from quaestor_actors.daemon.root.cluster_stop import ClusterStopper
 from quaestor_actors.daemon.root.events import RootEventRecorder
-from quaestor_actors.daemon.root.floating_agents import FloatingAgents
-from quaestor_actors.daemon.root.introductions import ChildIntroductions
-from quaestor_actors.daemon.root.offer_inquiries import OfferInquiries
-from quaestor_actors.daemon.root.operator_requests import OperatorRequests
+from quaestor_actors.daemon.root.floating_agents import FloatingAgentManager
+from quaestor_actors.daemon.root.introductions import ChildActorConnector
+from quaestor_actors.daemon.root.offer_inquiries import OfferRequestAggregator
+from quaestor_actors.daemon.root.operator_requests import OperatorRequestRouter
 from quaestor_actors.daemon.root.pending_commands import PendingCommands
 from quaestor_actors.daemon.root.publisher import TreePublisher
 from quaestor_actors.daemon.root.reconfigurer import Reconfigurer
 from quaestor_actors.daemon.root.spec_applier import SpecApplier
-from quaestor_actors.daemon.root.updates import TreeFollowers
+from quaestor_actors.daemon.root.updates import TreeSubscribers
 from quaestor_actors.daemon.root.user_actors import UserActorManager
 from quaestor_actors.daemon.root.view import RootView
 
@@ -68,8 +68,8 @@ class RootSupervisor(ProcessActor):
     def __init__(self) -> None:
         """Create the root actor without its components, which are built when `StartRoot` arrives."""
         super().__init__()
-        self._has_parts = False
-        self._has_changed = False
+        self._has_components = False
+        self._has_unpublished_changes = False
         """Whether there are changes that the launcher, the coordinator or the registry may have to be told."""
 
     def receive(self, message: object, sender: ActorAddress) -> None:  # noqa: C901, PLR0912, PLR0915 - a table
@@ -82,9 +82,9 @@ class RootSupervisor(ProcessActor):
                 self.send(sender, Pong())
             case ReloadSpec():
                 self._reconfigurer.reload(message)
-            case ShowConfiguration():
+            case UpdateConfigurationView():
                 self._reconfigurer.publish_configuration(message.view)
-            case ConfigurationAnswered():
+            case ForwardConfigurationReply():
                 self.send(message.reply_to, message.reply)
             case StopActor():
                 self._stop.stop_children("as commanded", force=message.force)
@@ -98,64 +98,70 @@ class RootSupervisor(ProcessActor):
             case EndRequest():
                 self.send(sender, self._stop.stop_on_request(message))
             case CommandRequest():
-                self.send(sender, self._operators.command_members(message))
+                self.send(sender, self._operator_request_router.send_command_to_members(message))
             case ReloadRequest() | ConfigurationRequest():
-                self._operators.forward_to_launcher(message, sender)
+                self._operator_request_router.forward_to_launcher(message, sender)
             case RegistryRequest():
-                self._operators.forward_to_registry(message, sender)
+                self._operator_request_router.forward_to_registry(message, sender)
             case LoadsRequest() | XdsClientsRequest():
-                self._operators.forward_to_balancers(message, sender)
+                self._operator_request_router.forward_to_balancers(message, sender)
             case HostsRequest() | EventsRequest() | OutputRequest():
-                self._operators.forward_to_hosts_actor(message, sender)
+                self._operator_request_router.forward_to_hosts_actor(message, sender)
             case ObservationRequest() | UsageRequest():
-                self._operators.forward_to_observer(message, sender)
+                self._operator_request_router.forward_to_observer(message, sender)
             # From children, and from other hosts
             case AgentChanged():
-                self._reports.on_agent_changed(message)
-            case BalancerChanged() | RegistryReported() | PortReported() | HostsChanged() | EtcdWaitReported():
-                self._reports.on_actor_report(message)
+                self._report_dispatcher.on_agent_changed(message)
+            case (
+                BalancerChanged()
+                | RegistryStatusReported()
+                | ListenStatusReported()
+                | HostsChanged()
+                | EtcdUnavailabilityReported()
+            ):
+                self._report_dispatcher.on_actor_report(message)
             case RestartEtcd():
-                self._operators.restart_etcd(message.reason)
-            case FollowTree():
-                self._publisher.add_follower(message.name, sender)
-            case Grant() | JobRecordsStored() | StepsAnswered():
-                self._floating_agents.handle(message)
+                self._operator_request_router.restart_etcd(message.reason)
+            case SubscribeToTree():
+                self._publisher.add_subscriber(message.name, sender)
+            case FloatingMemberGrant() | JobRecordsStored() | StepAnswersReceived():
+                self._floating_agents.handle_coordinator_message(message)
             case CoordinationReported():
                 # A change may be waiting for floating members to be placed.
                 self._mark_changed()
-                self._floating_agents.handle(message)
-            case OffersWanted() | OffersRequest() | OffersReply():
-                self._offer_inquiries.handle(message, sender)
+                self._floating_agents.handle_coordinator_message(message)
+            case AgentOffersRequest() | OffersRequest() | OffersReply():
+                self._offer_request_aggregator.handle(message, sender)
             case FindActor() | FindActorOnThisHost():
                 self._user_actors.handle(message, sender)
-            case _ if not self._children.handle(message, sender):
+            case _ if not self._children.handle_lifecycle_message(message, sender):
                 self.log.warning("unexpected message %s", type(message).__name__)
 
     def on_wake(self, key: str) -> None:
         """Dispatch an expired timer to the component of the root that set it."""
         match key:
-            case root_view.WAKE_KEY:
+            case root_view.SILENCE_CHECK_WAKE_KEY:
                 self._mark_changed()
             case offer_inquiries.WAKE_KEY:
-                self._offer_inquiries.wake()
+                self._offer_request_aggregator.reply_to_finished_requests()
             case event_ring.WAKE_KEY:
                 self._events.retry_pending_writes()
-            case _ if not self._followers.wake(key):
-                self._children.wake()
+            case _ if not self._tree_subscribers.wake(key):
+                self._children.check_deadlines()
 
     def on_messages_handled(self) -> None:
         """Publish the changes from a whole batch of messages at once.
 
         Hundreds of agents may report at the same time.
         """
-        if not self._has_parts:
+        if not self._has_components:
             return
-        while self._has_changed:
-            self._has_changed = False
-            self._followers.remove_ended_children()
-            self._introductions.deregister_removed_agents()
+        while self._has_unpublished_changes:
+            self._has_unpublished_changes = False
+            self._tree_subscribers.remove_ended_children()
+            self._child_connector.deregister_removed_agents()
             self._reconfigurer.advance_change()
-            self._order.track_user_actors()
+            self._agent_start_order.apply_user_actor_states()
             self._publisher.publish_changes()
         self._publisher.answer_status_requests()
 
@@ -168,7 +174,7 @@ class RootSupervisor(ProcessActor):
         self._children.broadcast(message)
 
     def _mark_changed(self) -> None:
-        self._has_changed = True
+        self._has_unpublished_changes = True
 
     def _start(self, start: StartRoot, launcher: ActorAddress) -> None:
         self.begin(start.identity, launcher)
@@ -176,48 +182,52 @@ class RootSupervisor(ProcessActor):
         if start.identity.incarnation == 1:
             remove_counter_files(start.state_directory)
         self._events.record_start(start.identity.incarnation)
-        plans = self._create_parts(start)
-        self._children.start(plans.build_all_plans(), previous=plans.plan_removed_agents())
+        plans = self._create_components(start)
+        self._children.start(plans.build_all_plans(), previous=plans.plan_removed_agent_supervisors())
         if start.spec.has_other_hosts:
-            self.updateCapability(ROOT_CAPABILITY, self.myAddress)
+            self.updateCapability(ROOT_ADDRESS_CAPABILITY, self.myAddress)
         self.send(launcher, ActorReady(identity=self.identity, pid=os.getpid()))
 
-    def _create_parts(self, start: StartRoot) -> ChildPlans:
+    def _create_components(self, start: StartRoot) -> ChildActorPlanner:
         """Create the root's components, and return the planner of its child actors."""
         events, commands = self._events, PendingCommands()
-        plans = ChildPlans(start, may_agent_start=lambda agent: self._order.may_start(agent))
+        plans = ChildActorPlanner(start, may_agent_start=lambda agent: self._agent_start_order.may_start(agent))
         self._children = children = ChildActors(
             self,
-            on_ready=lambda name, address: self._introductions.on_child_ready(name, address),
+            on_ready=lambda name, address: self._child_connector.on_child_ready(name, address),
             on_change=self._mark_changed,
             on_stopped=lambda: self._stop.on_all_stopped(),
         )
-        self._followers = followers = TreeFollowers(self, children)
+        self._tree_subscribers = followers = TreeSubscribers(self, children)
         view = RootView(self, plans, children, events, start.configuration)
-        self._floating_agents = floating = FloatingAgents(
-            self, plans, children, TermFile(start.state_directory), events
+        self._floating_agents = floating = FloatingAgentManager(
+            self, plans, children, LeaseTermFile(start.state_directory), events
         )
         self._user_actors = user_actors = UserActorManager(self, plans, children)
-        self._offer_inquiries = OfferInquiries(self, plans, children, view.members)
-        self._stop = ClusterStop(
+        self._offer_request_aggregator = OfferRequestAggregator(self, plans, children, view.members)
+        self._stop = ClusterStopper(
             self,
             plans,
             children,
             followers,
             events,
             floating,
-            end_all_members=lambda: applier.end_members_with_cluster(),
+            end_all_members=lambda: applier.make_members_end_with_cluster(),
         )
-        self._order = order = AgentOrder(self, plans.changes.running_spec, children, user_actors, self._stop)
+        self._agent_start_order = order = AgentStartOrder(
+            self, plans.changes.running_spec, children, user_actors, self._stop
+        )
         applier: SpecApplier = SpecApplier(self, plans, children, view, order, floating, user_actors, commands)
         self._reconfigurer = Reconfigurer(plans, children, view, followers, events, order, floating, applier)
-        self._reports = ChildReports(children, view, followers, order, floating, commands, on_change=self._mark_changed)
-        self._introductions: ChildIntroductions = ChildIntroductions(
+        self._report_dispatcher = ChildReportDispatcher(
+            children, view, followers, order, floating, commands, on_change=self._mark_changed
+        )
+        self._child_connector: ChildActorConnector = ChildActorConnector(
             self, plans, children, view.members, order, floating, commands
         )
-        self._operators = OperatorRequests(
+        self._operator_request_router = OperatorRequestRouter(
             self, plans, children, view.members, followers.launcher, commands, start.state_directory.parent
         )
         self._publisher = TreePublisher(self, children, view, followers, order, floating)
-        self._has_parts = True
+        self._has_components = True
         return plans

@@ -47,7 +47,7 @@ def describe_members(
             has_completed=each.completed,
             is_changed=each.is_changed,
             port=None if each.pid is None else each.port,
-            shares_port=name in agents and _can_share_port(each, agents[name], ports),
+            can_share_port=name in agents and _can_share_port(each, agents[name], ports),
         )
     return found
 

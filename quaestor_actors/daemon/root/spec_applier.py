@@ -8,7 +8,7 @@ from itertools import chain
 from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages.agent import AgentPlan, ConfigureAgent
-from quaestor_actors.actors.messages.registry import STATIC_OWNER, AnnounceRegistrations
+from quaestor_actors.actors.messages.registry import STATIC_REGISTRATIONS_OWNER, AnnounceRegistrations
 from quaestor_actors.actors.messages.supervision import SetLogLevel
 from quaestor_actors.core.changes.plan import with_all_members_killed
 from quaestor_actors.core.changes.verdict import ConfigurationChange, edit_previous_spec
@@ -16,18 +16,18 @@ from quaestor_actors.core.diagnosis.certificates import list_certificates
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.tree import actor_settings
 from quaestor_actors.core.tree.cluster_agents import ClusterReconfigured
-from quaestor_actors.daemon.root.agent_order import AgentOrder
+from quaestor_actors.daemon.root.agent_order import AgentStartOrder
 from quaestor_actors.daemon.root.child_plans import (
-    API,
-    KEEPER,
-    METRICS,
-    NOTIFIER,
-    REGISTRY,
-    ChildPlans,
+    API_ACTOR_NAME,
+    KEEPER_ACTOR_NAME,
+    METRICS_ACTOR_NAME,
+    NOTIFIER_ACTOR_NAME,
+    REGISTRY_ACTOR_NAME,
+    ChildActorPlanner,
     format_supervisor_name,
     parse_supervisor_name,
 )
-from quaestor_actors.daemon.root.floating_agents import FloatingAgents
+from quaestor_actors.daemon.root.floating_agents import FloatingAgentManager
 from quaestor_actors.daemon.root.pending_commands import PendingCommands
 from quaestor_actors.daemon.root.user_actors import UserActorManager
 from quaestor_actors.daemon.root.view import RootView
@@ -41,11 +41,11 @@ class SpecApplier:
     def __init__(
         self,
         owner: ProcessActor,
-        plans: ChildPlans,
+        plans: ChildActorPlanner,
         children: ChildActors,
         view: RootView,
-        order: AgentOrder,
-        floating_agents: FloatingAgents,
+        order: AgentStartOrder,
+        floating_agents: FloatingAgentManager,
         user_actors: UserActorManager,
         commands: PendingCommands,
     ) -> None:
@@ -74,14 +74,14 @@ class SpecApplier:
         self._view.remove_agents(plans_before.keys() - self._plans.agents.keys())
         self._commands.retain_supervisors(set(self._plans.agents))
         self._children.reconfigure(self._plans.build_all_plans())
-        self._send_changed_plans(plans_before, by=by)
+        self._send_changed_agent_plans(plans_before, by=by)
         self._user_actors.replace_changed_actors(actors_before)
         self._replace_outdated_actors(before, spec, balancers_before)
         self._floating_agents.on_spec_changed(before)
         if before.log_level != spec.log_level:
             self._owner.send(self._owner.myAddress, SetLogLevel(level=spec.log_level))
 
-    def end_members_with_cluster(self) -> None:
+    def make_members_end_with_cluster(self) -> None:
         """Make all members end with the cluster, whatever their configuration says."""
         change = edit_previous_spec(self._changes.change, with_all_members_killed)
         self.apply(with_all_members_killed(self._changes.desired_spec), change)
@@ -91,34 +91,37 @@ class SpecApplier:
         supervisors = chain(self._children.state.children, self._plans.agents)
         return self._changes.update_hold_reasons(self._order.state, map(parse_supervisor_name, supervisors))
 
-    def send_plan(self, plan: AgentPlan, *, by: str = "") -> None:
+    def send_agent_plan(self, plan: AgentPlan, *, by: str = "") -> None:
         """Send an agent's plan to its supervisor.
 
         A supervisor that is being created gets the plan when it has started.
         """
-        self._children.send(format_supervisor_name(plan.spec.agent_type), ConfigureAgent(plan=plan, by=by))
-        self._floating_agents.send_job_record(plan.spec.agent_type)
+        self._children.send(format_supervisor_name(plan.spec.agent_type), ConfigureAgent(plan=plan, scaled_by=by))
+        self._floating_agents.send_job_history(plan.spec.agent_type)
 
-    def _send_changed_plans(self, before: Mapping[str, AgentPlan], *, by: str) -> None:
+    def _send_changed_agent_plans(self, before: Mapping[str, AgentPlan], *, by: str) -> None:
         for name in before.keys() & self._plans.agents.keys():
             if (after := self._plans.build_agent_plan(name)) != before[name]:
-                self.send_plan(after, by=by)
+                self.send_agent_plan(after, by=by)
 
     def _replace_outdated_actors(self, before: ClusterSpec, spec: ClusterSpec, balancers_before: list[str]) -> None:
         if actor_settings.is_balancer_outdated(before, spec):
             for name in set(balancers_before) & set(self._plans.balancers):
-                self._children.replace(name, _REPLACEMENT_REASON)
+                self._children.replace_child(name, _REPLACEMENT_REASON)
         if actor_settings.is_registry_outdated(before, spec):
-            self._children.replace(REGISTRY, _REPLACEMENT_REASON)
+            self._children.replace_child(REGISTRY_ACTOR_NAME, _REPLACEMENT_REASON)
         elif before.static_agents != spec.static_agents:
             static = actor_settings.list_static_registrations(spec)
-            self._children.send(REGISTRY, AnnounceRegistrations(owner=STATIC_OWNER, epoch=0, registrations=static))
+            self._children.send(
+                REGISTRY_ACTOR_NAME,
+                AnnounceRegistrations(owner=STATIC_REGISTRATIONS_OWNER, epoch=0, registrations=static),
+            )
         has_new_certificates = list_certificates(before) != list_certificates(spec)
         if actor_settings.is_metrics_actor_outdated(before, spec, has_new_certificates=has_new_certificates):
-            self._children.replace(METRICS, _REPLACEMENT_REASON)
+            self._children.replace_child(METRICS_ACTOR_NAME, _REPLACEMENT_REASON)
         if actor_settings.is_api_outdated(before, spec):
-            self._children.replace(API, _REPLACEMENT_REASON)
+            self._children.replace_child(API_ACTOR_NAME, _REPLACEMENT_REASON)
         if actor_settings.is_notifier_outdated(before, spec, has_new_certificates=has_new_certificates):
-            self._children.replace(NOTIFIER, _REPLACEMENT_REASON)
+            self._children.replace_child(NOTIFIER_ACTOR_NAME, _REPLACEMENT_REASON)
         if actor_settings.is_keeper_outdated(before, spec):
-            self._children.replace(KEEPER, _REPLACEMENT_REASON)
+            self._children.replace_child(KEEPER_ACTOR_NAME, _REPLACEMENT_REASON)

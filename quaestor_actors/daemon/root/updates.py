@@ -15,7 +15,7 @@ from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages.launcher import TreeChanged
 
 _LAUNCHER_WAKE_KEY = "launcher"
-RETRY_S = 0.02
+DELIVERY_CHECK_INTERVAL_S = 0.02
 """The seconds between two checks whether the receiver has read the last message."""
 
 
@@ -48,10 +48,10 @@ class UpdateSender:
     def wake(self) -> None:
         """Send the queued changes if the receiver has read the last message, or else schedule a retry."""
         env = self._owner.env
-        if not self._unsent_changes or env.has_delivered_all(self._owner, self._receiver):
+        if not self._unsent_changes or env.has_delivered_all_messages(self._owner, self._receiver):
             self._flush()
         else:
-            self._owner.wake_at(self._key, env.clock() + RETRY_S)
+            self._owner.wake_at(self._key, env.clock() + DELIVERY_CHECK_INTERVAL_S)
 
     def _flush(self) -> None:
         unsent, self._unsent_changes = self._unsent_changes, []
@@ -59,7 +59,7 @@ class UpdateSender:
             self._owner.send(self._receiver, change)
 
 
-class TreeFollowers:
+class TreeSubscribers:
     """The receivers of the supervision tree's changes: the launcher, and the child actors that have subscribed.
 
     The launcher is the root's parent.

@@ -21,7 +21,7 @@ from quaestor_actors.core.spec import ActorSpec
 from quaestor_actors.core.states import ActorState, AgentPhase
 from quaestor_actors.core.tree.cluster_agents import AgentReport, AgentReported, ClusterAgents
 from quaestor_actors.core.tree.user_actor_hosts import select_local_actors
-from quaestor_actors.daemon.root.child_plans import HOSTS, ChildPlans, format_user_actor_name
+from quaestor_actors.daemon.root.child_plans import HOSTS_ACTOR_NAME, ChildActorPlanner, format_user_actor_name
 
 _PHASES_BY_STATE = {ActorState.FAILED: AgentPhase.GAVE_UP, ActorState.DONE: AgentPhase.DONE}
 
@@ -29,7 +29,7 @@ _PHASES_BY_STATE = {ActorState.FAILED: AgentPhase.GAVE_UP, ActorState.DONE: Agen
 class UserActorManager:
     """Locates, reports and replaces the user actors of one root."""
 
-    def __init__(self, owner: TreeActor, plans: ChildPlans, children: ChildActors) -> None:
+    def __init__(self, owner: TreeActor, plans: ChildActorPlanner, children: ChildActors) -> None:
         """Keep references to the root's plans and children, which the root itself updates."""
         self._owner = owner
         self._plans = plans
@@ -67,7 +67,7 @@ class UserActorManager:
         """Restart the user actor of this name, and return whether it exists."""
         if name not in select_local_actors(self._plans.spec):
             return False
-        self._children.replace(format_user_actor_name(name), reason)
+        self._children.replace_child(format_user_actor_name(name), reason)
         return True
 
     def replace_changed_actors(self, before: Mapping[str, ActorSpec]) -> None:
@@ -78,7 +78,7 @@ class UserActorManager:
         """
         for name, spec in self._plans.user_actors.items():
             if name in before and spec.made_of != before[name].made_of:
-                self._children.replace(name, "its configuration changed")
+                self._children.replace_child(name, "its configuration changed")
 
     def _find_actor(self, request: FindActor, sender: ActorAddress) -> None:
         spec = self._plans.spec
@@ -91,7 +91,7 @@ class UserActorManager:
             return
         here = self._locate_on_this_host(name, request.request_id)
         is_elsewhere = host not in {None, spec.host} or (host is None and here.standing.trouble is ActorProblem.UNKNOWN)
-        others = self._children.find_address(HOSTS)
+        others = self._children.find_address(HOSTS_ACTOR_NAME)
         if not is_elsewhere or not spec.has_other_hosts:
             self._owner.send(sender, here)
         elif others is not None:

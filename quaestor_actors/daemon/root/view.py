@@ -12,7 +12,7 @@ from quaestor_actors.actors.messages import view
 from quaestor_actors.actors.messages.agent import AgentChanged
 from quaestor_actors.actors.messages.balancer import BalancerChanged
 from quaestor_actors.actors.messages.launcher import TreeChanged
-from quaestor_actors.actors.messages.supervision import PortReported
+from quaestor_actors.actors.messages.supervision import ListenStatusReported
 from quaestor_actors.actors.messages.view import (
     ActorView,
     AgentView,
@@ -23,7 +23,7 @@ from quaestor_actors.actors.messages.view import (
     TreeView,
 )
 from quaestor_actors.adapters.machine.package_version import get_package_version
-from quaestor_actors.core.etcd.agent import ETCD_MEMBER
+from quaestor_actors.core.etcd.agent import ETCD_MEMBER_NAME
 from quaestor_actors.core.hosts.floating import list_placeable_agents
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.member_name import MemberName
@@ -34,15 +34,15 @@ from quaestor_actors.core.tree import cluster_agents, silence
 from quaestor_actors.core.tree.child_actors import ChildActor
 from quaestor_actors.core.tree.cluster_agents import ClusterAgents, TrackedAgent
 from quaestor_actors.daemon.root.child_plans import (
-    AGENTS,
-    PROBER,
-    ChildPlans,
+    AGENTS_CARRIER_NAME,
+    PROBER_ACTOR_NAME,
+    ChildActorPlanner,
     format_supervisor_name,
     parse_supervisor_name,
 )
 from quaestor_actors.daemon.root.events import RootEventRecorder
 
-WAKE_KEY = "silence"
+SILENCE_CHECK_WAKE_KEY = "silence"
 _ETCD_WAIT_STATES = frozenset({MemberState.STARTING, MemberState.SERVING, MemberState.BACKING_OFF, MemberState.FAILED})
 """The states in which the etcd member displays the keeper's reason instead of its own.
 
@@ -59,7 +59,7 @@ class RootView:
     def __init__(
         self,
         root: TreeActor,
-        plans: ChildPlans,
+        plans: ChildActorPlanner,
         children: ChildActors,
         events: RootEventRecorder,
         configuration: ConfigurationView | None,
@@ -76,13 +76,13 @@ class RootView:
         """
         self._reporter_incarnations: dict[str, int] = {}
         """The incarnation of each supervisor at the time of its last report."""
-        self._carrier_silence = self._prober_silence = silence.SupervisorSilence()
+        self._carrier_silence = self._prober_silence = silence.UnresponsiveSupervisors()
         self._etcd_wait_reason = ""
         """Why this host's etcd does not serve, according to its keeper."""
         self._balancer_address: str | None = None
         self._registry: RegistryView | None = None
         self.configuration = configuration
-        self.reloads = 0
+        self.reload_count = 0
         """The number of configurations that the root has received since its start."""
         self._recent_restarts: dict[str, tuple[float, ...]] = {}
         self._published_actors: dict[str, ActorView] = {}
@@ -108,7 +108,7 @@ class RootView:
         )
 
     def _list_removed_members(self, message: AgentChanged) -> tuple[str, ...]:
-        if not message.is_complete:
+        if not message.has_all_members:
             return message.removed_members
         # The last supervisor may have ended before it reported the members that it removed.
         there = {member.member for member in message.members}
@@ -132,7 +132,7 @@ class RootView:
         self._events.record_registry_state(before, registry)
         return TreeChanged(registry=registry)
 
-    def apply_port_report(self, message: PortReported) -> TreeChanged:
+    def apply_port_report(self, message: ListenStatusReported) -> TreeChanged:
         """Return a tree change that announces where an actor listens, or why it cannot listen."""
         if message.error:
             self._events.record_listen_error(message.name, message.error)
@@ -147,7 +147,7 @@ class RootView:
     def detect_silent_actors(self) -> TreeChanged | None:
         """Check for unresponsive actors, and return the members whose state became unknown or known again.
 
-        The root gets the wakeup `WAKE_KEY` when the next check is due.
+        The root gets the wakeup `SILENCE_CHECK_WAKE_KEY` when the next check is due.
         """
         children = self._children.state.children
         if not children.keys() >= self._reporter_incarnations.keys():
@@ -155,15 +155,15 @@ class RootView:
                 name: each for name, each in self._reporter_incarnations.items() if name in children
             }
         before, prober_before = self._carrier_silence, self._prober_silence
-        self._carrier_silence = self._assess_silence(AGENTS, before, self._reporter_incarnations)
-        probers = {PROBER: children[PROBER].incarnation} if PROBER in children else {}
-        self._prober_silence = self._assess_silence(PROBER, prober_before, probers)
+        self._carrier_silence = self._find_silent_supervisors(AGENTS_CARRIER_NAME, before, self._reporter_incarnations)
+        probers = {PROBER_ACTOR_NAME: children[PROBER_ACTOR_NAME].incarnation} if PROBER_ACTOR_NAME in children else {}
+        self._prober_silence = self._find_silent_supervisors(PROBER_ACTOR_NAME, prober_before, probers)
         times = (
             each.next_check_at
             for each in (self._carrier_silence, self._prober_silence)
             if each.next_check_at is not None
         )
-        self._root.wake_at(WAKE_KEY, min(times, default=None))
+        self._root.wake_at(SILENCE_CHECK_WAKE_KEY, min(times, default=None))
         names = before.silent_supervisors.keys() ^ self._carrier_silence.silent_supervisors.keys()
         if prober_before.silent_supervisors.keys() != self._prober_silence.silent_supervisors.keys():
             names |= {
@@ -174,20 +174,22 @@ class RootView:
         members = (each for name, each in self.members.items() if _get_supervisor_name(name) in names)
         return TreeChanged(members=tuple(map(self._with_supervisor_status, members)))
 
-    def _assess_silence(
-        self, name: str, before: silence.SupervisorSilence, reporters: Mapping[str, int]
-    ) -> silence.SupervisorSilence:
+    def _find_silent_supervisors(
+        self, name: str, before: silence.UnresponsiveSupervisors, reporters: Mapping[str, int]
+    ) -> silence.UnresponsiveSupervisors:
         children, now = self._children.state.children, self._root.env.clock()
         if (carrier := children.get(name)) is None:
-            return silence.SupervisorSilence()
-        activity = self._children.read_activity(name) if silence.needs_activity(before, carrier, now) else None
+            return silence.UnresponsiveSupervisors()
+        activity = (
+            self._children.read_activity(name) if silence.needs_carrier_cpu_sample(before, carrier, now) else None
+        )
         supervisors = ((children[each], incarnation) for each, incarnation in reporters.items())
         return silence.find_silent_supervisors(before, carrier, supervisors, activity, now)
 
     @property
-    def awaits_answer(self) -> bool:
+    def awaits_liveness_reply(self) -> bool:
         """Whether a liveness check of the supervisors' process or of the prober is awaiting its reply."""
-        return self._carrier_silence.awaits_answer or self._prober_silence.awaits_answer
+        return self._carrier_silence.is_carrier_ping_pending or self._prober_silence.is_carrier_ping_pending
 
     def _depends_on_prober(self, member: MemberView) -> bool:
         spec = self._plans.agents.get(_get_supervisor_name(member.member))
@@ -200,18 +202,18 @@ class RootView:
         return self._with_health_check_status(member)
 
     def _with_health_check_status(self, member: MemberView) -> MemberView:
-        if (since := self._prober_silence.silent_supervisors.get(PROBER)) is not None and self._depends_on_prober(
-            member
-        ):
+        if (
+            since := self._prober_silence.silent_supervisors.get(PROBER_ACTOR_NAME)
+        ) is not None and self._depends_on_prober(member):
             return view.mark_member_unknown(member, "the prober", since=self._root.to_epoch(since))
-        if self._etcd_wait_reason and member.member == ETCD_MEMBER and member.state in _ETCD_WAIT_STATES:
+        if self._etcd_wait_reason and member.member == ETCD_MEMBER_NAME and member.state in _ETCD_WAIT_STATES:
             return replace(member, reason=self._etcd_wait_reason)
         return member
 
     def set_etcd_wait_reason(self, reason: str) -> TreeChanged | None:
         """Store why this host's etcd does not serve, and return the etcd member's update as a tree change."""
         self._etcd_wait_reason = reason
-        member = self.members.get(ETCD_MEMBER)
+        member = self.members.get(ETCD_MEMBER_NAME)
         return None if member is None else TreeChanged(members=(self._with_supervisor_status(member),))
 
     def remove_agents(self, names: set[str]) -> None:
@@ -230,7 +232,7 @@ class RootView:
             del self.members[name]
         return TreeChanged(removed_members=gone) if gone else None
 
-    def collect_changes(self, agents: ClusterAgents) -> TreeChanged | None:
+    def collect_actor_and_agent_changes(self, agents: ClusterAgents) -> TreeChanged | None:
         """Return the changes of actors and agents since the last call, and record the events of actors.
 
         Args:
@@ -239,7 +241,7 @@ class RootView:
         actors = self._collect_changed_actors()
         # The carrier's event covers all actors that it carried.
         children = self._children.state.children
-        actors = {name: actor for name, actor in actors.items() if not children[name].has_lost_process}
+        actors = {name: actor for name, actor in actors.items() if not children[name].was_ended_by_carrier_exit}
         before = {name: self._published_actors[name] for name in actors if name in self._published_actors}
         changed_actors = tuple(new for name, new in actors.items() if _has_actor_changed(new, before.get(name)))
         self._events.record_actor_changes(before, actors)
@@ -321,7 +323,7 @@ class RootView:
             ),
             balancer_address=self._balancer_address if self._plans.spec.balancer is not None else None,
             registry=self._registry,
-            reloads=self.reloads,
+            reloads=self.reload_count,
             configuration=self._plans.spec.digest,
             scaled=tuple(agent for agent, _ in self._plans.spec.scaled),
             version=self._version,
@@ -355,9 +357,9 @@ class RootView:
             restart_period_s=None if intensity is None else intensity.period_s,
             recent_restarts=self._recent_restarts.get(format_supervisor_name(name), ()),
             to_replace=agent.report.to_replace,
-            aborted=agent.report.aborted,
-            rolling_restarts=agent.report.rolling_restarts,
-            affected=agent.report.affected,
+            aborted=agent.report.rollout_abort_reason,
+            rolling_restarts=agent.report.rolling_restart_count,
+            affected=agent.report.affected_member_count,
             changed=agent.report.changed,
             is_one_off=agent.report.is_one_off,
             settles_at=None if agent.report.settles_at is None else self._root.to_epoch(agent.report.settles_at),

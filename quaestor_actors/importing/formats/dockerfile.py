@@ -8,7 +8,7 @@ import shlex
 from dataclasses import dataclass, field, replace
 
 from quaestor_actors.importing.commands import convert_shell_command
-from quaestor_actors.importing.source import Origin, SourceFile
+from quaestor_actors.importing.source import SourceFile, SourceLine
 
 
 @dataclass(slots=True)
@@ -18,9 +18,9 @@ class DockerImage:
     entrypoint: list[str] = field(default_factory=list)
     command: list[str] = field(default_factory=list)
     directory: str = ""
-    variables: dict[str, tuple[str | None, Origin]] = field(default_factory=dict)
+    environment_variables: dict[str, tuple[str | None, SourceLine]] = field(default_factory=dict)
     """The value and source line of each ENV variable. The value is None if only the build knows it."""
-    base: str = ""
+    base_image: str = ""
     """The name of the base image from which the first build stage starts."""
 
 
@@ -32,7 +32,7 @@ def read_dockerfile(source: SourceFile, target: str = "") -> DockerImage:
         rest = re.sub(r"\\[ \t]*\n(?:[ \t]*#.*\n)*", "", found[2]).strip()
         match found[1].upper():
             case "FROM" if words := [word for word in rest.lower().split() if not word.startswith("--")]:
-                image = stages[words[-1]] = replace(stages.get(words[0], DockerImage(base=words[0])))
+                image = stages[words[-1]] = replace(stages.get(words[0], DockerImage(base_image=words[0])))
             case "ENTRYPOINT":
                 image.entrypoint = _parse_command_instruction(rest)
             case "CMD":
@@ -41,7 +41,7 @@ def read_dockerfile(source: SourceFile, target: str = "") -> DockerImage:
                 image.directory = rest if rest.startswith("/") else f"{image.directory}/{rest}"
             case "ENV":
                 origin = source.locate_offset(found.start(1))
-                image.variables = image.variables | {
+                image.environment_variables = image.environment_variables | {
                     name: (value, origin) for name, value in _parse_env_instruction(rest).items()
                 }
     return stages.get(target.lower(), image)

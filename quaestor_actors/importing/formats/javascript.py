@@ -17,7 +17,7 @@ import tree_sitter_javascript
 
 from quaestor_actors.importing.formats.javascript_values import (
     UNKNOWN,
-    Builtin,
+    NodeJsBuiltin,
     apply_binary_operator,
     apply_logical_operator,
     call_builtin,
@@ -28,16 +28,16 @@ from quaestor_actors.importing.formats.javascript_values import (
 )
 from quaestor_actors.importing.references import has_placeholders
 from quaestor_actors.importing.settings import SettingNode
-from quaestor_actors.importing.source import Origin, SourceFile
+from quaestor_actors.importing.source import SourceFile, SourceLine
 
 SyntaxNode = tree_sitter.Node
 Scope = ChainMap[str, Any]
 
-_MAX_STEPS: Final = 500_000
-_GLOBALS: Final = ("require", "process", "Object", "String", "Boolean", "Number", "parseInt", "console")
-_CONSTANTS: Final = {"true": True, "false": False, "null": None, "undefined": None}
-_FUNCTION_TYPES: Final = frozenset({"arrow_function", "function_expression", "function_declaration"})
-_NO_EFFECT_TYPES: Final = frozenset({"comment", "empty_statement", "hash_bang_line", "function_declaration"})
+_MAX_EVALUATION_STEPS: Final = 500_000
+_KNOWN_GLOBAL_NAMES: Final = ("require", "process", "Object", "String", "Boolean", "Number", "parseInt", "console")
+_LITERAL_VALUES: Final = {"true": True, "false": False, "null": None, "undefined": None}
+_FUNCTION_NODE_TYPES: Final = frozenset({"arrow_function", "function_expression", "function_declaration"})
+_NO_EFFECT_NODE_TYPES: Final = frozenset({"comment", "empty_statement", "hash_bang_line", "function_declaration"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,14 +45,14 @@ class JavaScriptModule:
     """The result of evaluating a JavaScript file: its exported value, and the statements that were skipped."""
 
     exported_value: SettingNode
-    skipped_statements: tuple[Origin, ...]
+    skipped_statements: tuple[SourceLine, ...]
     """The source lines of the statements that the static evaluation could not interpret."""
-    dotenv: str
+    dotenv_file: str
     """The dotenv file that the module loads; empty if it loads none."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Function:
+class _JavaScriptClosure:
     syntax: SyntaxNode
     scope: Scope
 
@@ -72,18 +72,18 @@ def read_javascript(source: SourceFile, *, is_expression: bool = False) -> JavaS
     for each in _walk_tree(root):
         if each.is_error or each.is_missing:
             line = min(each.start_point[0] + 1, source.text.rstrip().count("\n") + 1)
-            raise Origin(source.file, line).build_error(
+            raise SourceLine(source.file, line).build_error(
                 "not valid JavaScript; look for a missing comma, bracket or quote"
             )
         if each.type == "comment":
             at, offset = each.start_byte, offset + len(raw[at : each.start_byte].decode())
             comments.append((offset, offset + len(_get_source_text(each))))
-    source.keep_comments(comments)
+    source.record_comments(comments)
     try:
         return _StaticEvaluator(source).evaluate_module(root)
     except (RecursionError, OverflowError):
         remedy = "write its result with `node -p 'JSON.stringify(require(\"./FILE\"), null, 2)'`, and import that"
-        raise Origin(source.file).build_error(f"computes too much; {remedy}") from None
+        raise SourceLine(source.file).build_error(f"computes too much; {remedy}") from None
 
 
 def _walk_tree(root: SyntaxNode) -> Iterator[SyntaxNode]:
@@ -107,21 +107,21 @@ def _list_children(syntax: SyntaxNode | None) -> list[SyntaxNode]:
 class _StaticEvaluator:
     def __init__(self, source: SourceFile) -> None:
         self._file = source.file
-        self._steps = 0
-        self._skipped_statements: list[Origin] = []
-        self._dotenv = ""
-        self._module = {"exports": SettingNode({}, Origin(source.file, 1))}
+        self._evaluation_step_count = 0
+        self._skipped_statements: list[SourceLine] = []
+        self._dotenv_file = ""
+        self._module = {"exports": SettingNode({}, SourceLine(source.file, 1))}
         self._evaluators: dict[str, Callable[[SyntaxNode, Scope], Any]] = {
             "identifier": lambda syntax, scope: scope.get(_get_source_text(syntax), UNKNOWN),
             "parenthesized_expression": lambda syntax, scope: self._evaluate(_list_children(syntax)[0], scope),
-            "meta_property": lambda syntax, _: Builtin(_get_source_text(syntax)),
-            "array": lambda syntax, scope: self._evaluate_items(_list_children(syntax), scope),
+            "meta_property": lambda syntax, _: NodeJsBuiltin(_get_source_text(syntax)),
+            "array": lambda syntax, scope: self._evaluate_array_items(_list_children(syntax), scope),
             "number": self._evaluate_number,
             "string": self._evaluate_string,
             "template_string": self._evaluate_string,
             "object": self._evaluate_object,
-            "member_expression": self._evaluate_member,
-            "subscript_expression": self._evaluate_member,
+            "member_expression": self._evaluate_property_access,
+            "subscript_expression": self._evaluate_property_access,
             "call_expression": self._evaluate_call,
             "binary_expression": self._evaluate_binary,
             "unary_expression": self._evaluate_unary,
@@ -130,30 +130,32 @@ class _StaticEvaluator:
         }
 
     def evaluate_module(self, root: SyntaxNode) -> JavaScriptModule:
-        names: dict[str, Any] = {name: Builtin(name) for name in _GLOBALS}
+        names: dict[str, Any] = {name: NodeJsBuiltin(name) for name in _KNOWN_GLOBAL_NAMES}
         names |= {"module": self._module, "exports": self._module["exports"].value}
         names |= {"__dirname": str(self._file.parent), "__filename": str(self._file)}
         self._evaluate_block(root, ChainMap(names), is_file=True)
-        return JavaScriptModule(self._module["exports"], tuple(self._skipped_statements), self._dotenv)
+        return JavaScriptModule(self._module["exports"], tuple(self._skipped_statements), self._dotenv_file)
 
-    def _locate(self, syntax: SyntaxNode) -> Origin:
-        return Origin(self._file, syntax.start_point[0] + 1)
+    def _find_source_line(self, syntax: SyntaxNode) -> SourceLine:
+        return SourceLine(self._file, syntax.start_point[0] + 1)
 
-    def _make_node(self, value: Any, syntax: SyntaxNode) -> SettingNode:
-        return SettingNode(UNKNOWN if isinstance(value, Builtin | _Function) else value, self._locate(syntax))
+    def _make_setting_node(self, value: Any, syntax: SyntaxNode) -> SettingNode:
+        return SettingNode(
+            UNKNOWN if isinstance(value, NodeJsBuiltin | _JavaScriptClosure) else value, self._find_source_line(syntax)
+        )
 
     def _evaluate_block(self, block: SyntaxNode, scope: Scope, *, is_file: bool = False) -> Any:
         """Evaluate the statements of a block, and return the value of its `return`."""
         for statement in _list_children(block):
             if statement.type == "function_declaration":
-                scope[_get_source_text(statement.child_by_field_name("name"))] = _Function(statement, scope)
+                scope[_get_source_text(statement.child_by_field_name("name"))] = _JavaScriptClosure(statement, scope)
         for statement in _list_children(block):
             if statement.type == "return_statement":
                 return next((self._evaluate(part, scope) for part in _list_children(statement)), None)
             if not self._evaluate_statement(statement, scope):
                 if not is_file:
                     return UNKNOWN
-                self._skipped_statements.append(self._locate(statement))
+                self._skipped_statements.append(self._find_source_line(statement))
                 self._invalidate_variables(statement, scope)
         return None
 
@@ -168,26 +170,26 @@ class _StaticEvaluator:
         match statement.type:
             case "lexical_declaration" | "variable_declaration":
                 for each in _list_children(statement):
-                    self._bind_pattern(each.children[0], self._evaluate_field(each, "value", scope), scope)
+                    self._bind_pattern(each.children[0], self._evaluate_child_field(each, "value", scope), scope)
             case "expression_statement":
                 return self._evaluate(_list_children(statement)[0], scope) is not UNKNOWN
             case "import_statement":
                 self._evaluate_import(statement, scope)
             case "export_statement" if (value := statement.child_by_field_name("value")) is not None:
-                self._module["exports"] = self._make_node(self._evaluate(value, scope), statement)
+                self._module["exports"] = self._make_setting_node(self._evaluate(value, scope), statement)
             case "export_statement" if (declaration := statement.child_by_field_name("declaration")) is not None:
                 is_known = self._evaluate_statement(declaration, scope)
                 if "apps" in scope:
                     self._module["exports"] = SettingNode(
-                        {"apps": self._make_node(scope["apps"], statement)}, Origin(self._file, 1)
+                        {"apps": self._make_setting_node(scope["apps"], statement)}, SourceLine(self._file, 1)
                     )
                 return is_known
             case other:
-                return other in _NO_EFFECT_TYPES
+                return other in _NO_EFFECT_NODE_TYPES
         return True
 
     def _evaluate_import(self, statement: SyntaxNode, scope: Scope) -> None:
-        module = self._resolve_require(self._evaluate_field(statement, "source", scope))
+        module = self._resolve_require(self._evaluate_child_field(statement, "source", scope))
         for each in _walk_tree(statement):
             if each.type == "identifier" and each.parent is not None:
                 is_named = each.parent.type == "import_specifier"
@@ -199,9 +201,9 @@ class _StaticEvaluator:
 
     def _resolve_require(self, name: Any) -> Any:
         if name == "dotenv/config":
-            self._dotenv = ".env"
+            self._dotenv_file = ".env"
         is_known = isinstance(name, str) and re.fullmatch(r"(?:node:)?(?:path|os|url|dotenv(?:/config)?)", name)
-        return Builtin(name.removeprefix("node:")) if is_known else UNKNOWN
+        return NodeJsBuiltin(name.removeprefix("node:")) if is_known else UNKNOWN
 
     def _bind_pattern(self, pattern: SyntaxNode, value: Any, scope: Scope) -> None:
         """Bind the names in a declaration or parameter to their values, including destructuring patterns."""
@@ -223,18 +225,18 @@ class _StaticEvaluator:
                 for part in parts:
                     self._bind_pattern(part, UNKNOWN, scope)
 
-    def _evaluate_field(self, syntax: SyntaxNode, name: str, scope: Scope) -> Any:
+    def _evaluate_child_field(self, syntax: SyntaxNode, name: str, scope: Scope) -> Any:
         part = syntax.child_by_field_name(name)
         return None if part is None else self._evaluate(part, scope)
 
     def _evaluate(self, syntax: SyntaxNode, scope: Scope) -> Any:
-        if syntax.type in _CONSTANTS:
-            return _CONSTANTS[syntax.type]
-        if syntax.type in _FUNCTION_TYPES:
-            return _Function(syntax, scope)
+        if syntax.type in _LITERAL_VALUES:
+            return _LITERAL_VALUES[syntax.type]
+        if syntax.type in _FUNCTION_NODE_TYPES:
+            return _JavaScriptClosure(syntax, scope)
         value = self._evaluators[syntax.type](syntax, scope) if syntax.type in self._evaluators else UNKNOWN
-        self._steps += 1 + (len(value) // 50 if isinstance(value, str | list | dict) else 0)
-        if self._steps > _MAX_STEPS:
+        self._evaluation_step_count += 1 + (len(value) // 50 if isinstance(value, str | list | dict) else 0)
+        if self._evaluation_step_count > _MAX_EVALUATION_STEPS:
             raise OverflowError
         return value
 
@@ -261,30 +263,30 @@ class _StaticEvaluator:
         except UnicodeDecodeError:
             return UNKNOWN
 
-    def _evaluate_items(self, parts: list[SyntaxNode], scope: Scope) -> list[SettingNode]:
+    def _evaluate_array_items(self, parts: list[SyntaxNode], scope: Scope) -> list[SettingNode]:
         items: list[SettingNode] = []
         for part in parts:
             if part.type == "spread_element":
                 spread = self._evaluate(_list_children(part)[0], scope)
-                items += spread if isinstance(spread, list) else [self._make_node(UNKNOWN, part)]
+                items += spread if isinstance(spread, list) else [self._make_setting_node(UNKNOWN, part)]
             else:
-                items.append(self._make_node(self._evaluate(part, scope), part))
+                items.append(self._make_setting_node(self._evaluate(part, scope), part))
         return items
 
     def _evaluate_object(self, syntax: SyntaxNode, scope: Scope) -> dict[str, SettingNode]:
         entries: dict[str, SettingNode] = {}
         for part in _list_children(syntax):
-            name, value = self._evaluate_entry(part, scope)
+            name, value = self._evaluate_object_entry(part, scope)
             if name is not None:
-                entries[name] = self._make_node(value, part)
+                entries[name] = self._make_setting_node(value, part)
             elif isinstance(value, dict):
                 entries |= value
-            elif value not in (None, False, Builtin("process.env")):
+            elif value not in (None, False, NodeJsBuiltin("process.env")):
                 # Members inherit the launcher's variables anyway.
-                entries[f"... (line {self._locate(part).line})"] = self._make_node(UNKNOWN, part)
+                entries[f"... (line {self._find_source_line(part).line})"] = self._make_setting_node(UNKNOWN, part)
         return entries
 
-    def _evaluate_entry(self, part: SyntaxNode, scope: Scope) -> tuple[str | None, Any]:
+    def _evaluate_object_entry(self, part: SyntaxNode, scope: Scope) -> tuple[str | None, Any]:
         """Evaluate one entry of an object literal, and return its name and value.
 
         The name is None if the value is to be spread.
@@ -308,48 +310,50 @@ class _StaticEvaluator:
         """Return the name of the accessed property in `a.name` or `a["name"]`."""
         if syntax.type == "member_expression":
             return _get_source_text(syntax.child_by_field_name("property"))
-        return to_text(self._evaluate_field(syntax, "index", scope))
+        return to_text(self._evaluate_child_field(syntax, "index", scope))
 
-    def _evaluate_member(self, syntax: SyntaxNode, scope: Scope) -> Any:
+    def _evaluate_property_access(self, syntax: SyntaxNode, scope: Scope) -> Any:
         name = self._evaluate_property_name(syntax, scope)
         return (
             UNKNOWN
             if name is None
-            else look_up_property(self._evaluate_field(syntax, "object", scope), name, self._file)
+            else look_up_property(self._evaluate_child_field(syntax, "object", scope), name, self._file)
         )
 
     def _evaluate_assignment(self, syntax: SyntaxNode, scope: Scope) -> Any:
-        left, value = syntax.children[0], self._evaluate_field(syntax, "right", scope)
+        left, value = syntax.children[0], self._evaluate_child_field(syntax, "right", scope)
         if left.type == "identifier":
             next((names for names in scope.maps if _get_source_text(left) in names), scope)[_get_source_text(left)] = (
                 value
             )
             return value
-        owner = self._evaluate_field(left, "object", scope)
+        owner = self._evaluate_child_field(left, "object", scope)
         if not isinstance(owner, dict) or (name := self._evaluate_property_name(left, scope)) is None:
             return UNKNOWN
-        owner[name] = self._make_node(value, syntax)
+        owner[name] = self._make_setting_node(value, syntax)
         return value
 
     def _evaluate_binary(self, syntax: SyntaxNode, scope: Scope) -> Any:
         left, operator = (
-            self._evaluate_field(syntax, "left", scope),
+            self._evaluate_child_field(syntax, "left", scope),
             _get_source_text(syntax.child_by_field_name("operator")),
         )
         if operator in {"||", "??", "&&"}:
-            return apply_logical_operator(left, operator, lambda: self._evaluate_field(syntax, "right", scope))
-        return apply_binary_operator(left, operator, self._evaluate_field(syntax, "right", scope))
+            return apply_logical_operator(left, operator, lambda: self._evaluate_child_field(syntax, "right", scope))
+        return apply_binary_operator(left, operator, self._evaluate_child_field(syntax, "right", scope))
 
     def _evaluate_unary(self, syntax: SyntaxNode, scope: Scope) -> Any:
-        operator, value = _get_source_text(syntax.children[0]), self._evaluate_field(syntax, "argument", scope)
+        operator, value = _get_source_text(syntax.children[0]), self._evaluate_child_field(syntax, "argument", scope)
         if operator == "!" and (truth := is_truthy(value)) is not None:
             return not truth
         return -value if operator == "-" and isinstance(value, float) else UNKNOWN
 
     def _evaluate_ternary(self, syntax: SyntaxNode, scope: Scope) -> Any:
-        truth = is_truthy(self._evaluate_field(syntax, "condition", scope))
+        truth = is_truthy(self._evaluate_child_field(syntax, "condition", scope))
         return (
-            UNKNOWN if truth is None else self._evaluate_field(syntax, "consequence" if truth else "alternative", scope)
+            UNKNOWN
+            if truth is None
+            else self._evaluate_child_field(syntax, "consequence" if truth else "alternative", scope)
         )
 
     def _evaluate_call(self, syntax: SyntaxNode, scope: Scope) -> Any:
@@ -359,7 +363,7 @@ class _StaticEvaluator:
         parts = _list_children(given)
         if callee.type == "member_expression":
             owner, name = (
-                self._evaluate_field(callee, "object", scope),
+                self._evaluate_child_field(callee, "object", scope),
                 _get_source_text(callee.child_by_field_name("property")),
             )
             if isinstance(owner, list):
@@ -367,20 +371,20 @@ class _StaticEvaluator:
             function = look_up_property(owner, name, self._file)
         else:
             function = self._evaluate(callee, scope)
-        arguments = [item.value for item in self._evaluate_items(parts, scope)]
-        if function == Builtin("require"):
+        arguments = [item.value for item in self._evaluate_array_items(parts, scope)]
+        if function == NodeJsBuiltin("require"):
             return self._resolve_require(next(iter(arguments), None))
-        if function == Builtin("dotenv.config"):
+        if function == NodeJsBuiltin("dotenv.config"):
             path = apply_logical_operator(
                 look_up_property(next(iter(arguments), {}), "path", self._file), "??", lambda: ".env"
             )
             if isinstance(path, str) and not has_placeholders(path):
-                self._dotenv = path
-                return {"parsed": self._make_node(UNKNOWN, syntax)}
+                self._dotenv_file = path
+                return {"parsed": self._make_setting_node(UNKNOWN, syntax)}
         return self._apply_function(function, arguments)
 
     def _apply_function(self, function: Any, arguments: list[Any]) -> Any:
-        if not isinstance(function, _Function):
+        if not isinstance(function, _JavaScriptClosure):
             return call_builtin(function, arguments, self._file)
         scope, syntax = function.scope.new_child(), function.syntax
         single = syntax.child_by_field_name("parameter")
@@ -393,7 +397,7 @@ class _StaticEvaluator:
 
     def _call_list_method(self, items: list[SettingNode], method: str, parts: list[SyntaxNode], scope: Scope) -> Any:
         if method == "push":
-            items += self._evaluate_items(parts, scope)
+            items += self._evaluate_array_items(parts, scope)
             return float(len(items))
         argument = self._evaluate(parts[0], scope) if parts else None
         if method in {"map", "filter", "forEach"}:
@@ -403,7 +407,7 @@ class _StaticEvaluator:
                 return [item if keep else SettingNode(UNKNOWN, item.origin) for item, keep in kept if keep is not False]
             if method == "forEach":
                 return UNKNOWN if UNKNOWN in values else None
-            return [self._make_node(value, parts[0]) for value in values]
+            return [self._make_setting_node(value, parts[0]) for value in values]
         texts = [to_text(item.value) for item in items]
         if method == "join" and isinstance(argument, str) and None not in texts:
             return argument.join(map(str, texts))

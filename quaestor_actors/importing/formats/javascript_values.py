@@ -10,22 +10,22 @@ from pathlib import Path
 from typing import Any, Final
 
 from quaestor_actors.importing.references import (
-    NoCounterpartError,
+    UntranslatableSettingError,
     find_sole_variable,
     has_placeholders,
     make_variable_placeholder,
     resolve_path,
 )
-from quaestor_actors.importing.settings import SettingNode, UnknownValue, as_text
-from quaestor_actors.importing.source import Origin
+from quaestor_actors.importing.settings import SettingNode, UnknownValue, format_setting_as_text
+from quaestor_actors.importing.source import SourceLine
 
 UNKNOWN: Final = UnknownValue()
 
-_ESCAPES: Final = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "f": "\f", "v": "\v", "\n": ""}
+_STRING_ESCAPES: Final = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "f": "\f", "v": "\v", "\n": ""}
 
 
 @dataclass(frozen=True, slots=True)
-class Builtin:
+class NodeJsBuiltin:
     """A reference to a built-in object or function of Node.js by its name, such as `path.join`."""
 
     name: str
@@ -42,14 +42,18 @@ class _NumericPlaceholder(str):
 
 def to_text(value: Any) -> str | None:
     """Convert a string, a number or a boolean to text, or return None for any other value."""
-    return as_text(SettingNode(value, Origin(Path()))) if isinstance(value, str | float | bool) else None
+    return (
+        format_setting_as_text(SettingNode(value, SourceLine(Path())))
+        if isinstance(value, str | float | bool)
+        else None
+    )
 
 
 def decode_escape(escape: str) -> str | None:
     """Decode a JavaScript escape sequence, or return None if the character cannot be passed to a program."""
     if code := re.fullmatch(r"\\[xu]\{?([0-9a-fA-F]+)\}?", escape):
         return chr(int(code[1], 16)) if 0 < int(code[1], 16) <= ord("\U0010ffff") else None
-    return None if escape[1].isdigit() else _ESCAPES.get(escape[1], escape[1])
+    return None if escape[1].isdigit() else _STRING_ESCAPES.get(escape[1], escape[1])
 
 
 def is_truthy(value: Any) -> bool | None:
@@ -63,7 +67,7 @@ def apply_logical_operator(left: Any, operator: str, right: Callable[[], Any]) -
     """Evaluate the JavaScript operator `||`, `??` or `&&`."""
     if operator != "&&" and isinstance(left, str) and (name := find_sole_variable(left)):
         default = right()
-        placeholder = UNKNOWN if to_text(default) is None else _reference_env_variable(name, to_text(default))
+        placeholder = UNKNOWN if to_text(default) is None else _make_env_variable_placeholder(name, to_text(default))
         return (
             _NumericPlaceholder(placeholder)
             if isinstance(placeholder, str) and isinstance(default, float)
@@ -92,10 +96,10 @@ def apply_binary_operator(left: Any, operator: str, right: Any) -> Any:
     return UNKNOWN
 
 
-def _reference_env_variable(name: str, default: str | None = None) -> str | UnknownValue:
+def _make_env_variable_placeholder(name: str, default: str | None = None) -> str | UnknownValue:
     try:
         return make_variable_placeholder(name, default)
-    except NoCounterpartError:
+    except UntranslatableSettingError:
         return UNKNOWN
 
 
@@ -106,22 +110,22 @@ def look_up_property(owner: Any, name: str, file: Path) -> Any:
         return owner[name].value if name in owner else None if is_complete else UNKNOWN
     if isinstance(owner, list) and re.fullmatch("[0-9]{1,9}", name):
         return owner[int(name)].value if int(name) < len(owner) else None
-    if not isinstance(owner, Builtin):
+    if not isinstance(owner, NodeJsBuiltin):
         return UNKNOWN
     if owner.name == "process.env":
-        return _reference_env_variable(name)
+        return _make_env_variable_placeholder(name)
     known = {
         "process.platform": "linux",
         "process.execPath": "node",
         "import.meta.dirname": str(file.parent),
         "import.meta.url": str(file),
     }
-    return known.get(f"{owner.name}.{name}", Builtin(f"{owner.name}.{name}"))
+    return known.get(f"{owner.name}.{name}", NodeJsBuiltin(f"{owner.name}.{name}"))
 
 
 def call_builtin(function: Any, arguments: list[Any], file: Path) -> Any:
     """Evaluate a call of a Node.js built-in function in the given file."""
-    name = function.name if isinstance(function, Builtin) else ""
+    name = function.name if isinstance(function, NodeJsBuiltin) else ""
     if name == "Object.assign" and arguments and all(isinstance(each, dict) for each in arguments):
         for each in arguments[1:]:
             arguments[0] |= each
@@ -129,7 +133,7 @@ def call_builtin(function: Any, arguments: list[Any], file: Path) -> Any:
     if name.startswith("console."):
         return None
     if name in {"String", "Boolean", "Number", "parseInt", "Object.freeze", "url.fileURLToPath"} and arguments:
-        return _call_conversion(name, arguments[0])
+        return _call_type_conversion(name, arguments[0])
     return (
         _call_path_function(name, arguments, str(file.parent))
         if all(isinstance(each, str) for each in arguments)
@@ -137,7 +141,7 @@ def call_builtin(function: Any, arguments: list[Any], file: Path) -> Any:
     )
 
 
-def _call_conversion(name: str, value: Any) -> Any:
+def _call_type_conversion(name: str, value: Any) -> Any:
     if name == "String":
         return UNKNOWN if to_text(value) is None else str(to_text(value))
     if name == "Boolean":

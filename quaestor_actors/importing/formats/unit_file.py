@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from quaestor_actors.importing.settings import SettingNode
-from quaestor_actors.importing.source import Origin, SourceFile
+from quaestor_actors.importing.source import SourceFile, SourceLine
 
 _LIST_SETTINGS_PATTERN: Final = re.compile(
     r"Exec\w+|Environment(?:File)?|After|Before|Requires|Wants|On(?:Calendar|\w+Sec)|\w+By"
@@ -19,10 +19,10 @@ An empty value clears the earlier ones.
 
 _WORD_PATTERN: Final = re.compile(r"""(?:"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|\\.|[^\s"'\\])+|(\S)""")
 _CHARACTER_PATTERN: Final = re.compile(r"""\\(?:x[0-9a-fA-F]{2}|[0-3][0-7]{2}|u[0-9a-fA-F]{4}|.)|.""")
-_ESCAPES: Final = dict(zip("abfnrtvs\\\"';", "\a\b\f\n\r\t\v \\\"';", strict=True))
+_BACKSLASH_ESCAPES: Final = dict(zip("abfnrtvs\\\"';", "\a\b\f\n\r\t\v \\\"';", strict=True))
 
 
-def read_unit(sources: Iterable[SourceFile]) -> dict[str, SettingNode]:
+def read_unit_file(sources: Iterable[SourceFile]) -> dict[str, SettingNode]:
     """Parse a systemd unit file and its drop-ins into a settings node for each section.
 
     Raises:
@@ -30,7 +30,7 @@ def read_unit(sources: Iterable[SourceFile]) -> dict[str, SettingNode]:
     """
     sections: dict[str, SettingNode] = {}
     for source in sources:
-        source.keep_comments(found.span(1) for found in re.finditer(r"(?m)^[ \t]*([#;].*)", source.text))
+        source.record_comments(found.span(1) for found in re.finditer(r"(?m)^[ \t]*([#;].*)", source.text))
         section = None
         for line, origin in _iter_logical_lines(source):
             name, is_assignment, value = (part.strip() for part in line.partition("="))
@@ -45,7 +45,7 @@ def read_unit(sources: Iterable[SourceFile]) -> dict[str, SettingNode]:
     return sections
 
 
-def _iter_logical_lines(source: SourceFile) -> Iterable[tuple[str, Origin]]:
+def _iter_logical_lines(source: SourceFile) -> Iterable[tuple[str, SourceLine]]:
     logical_line, first = "", 0
     for number, line in enumerate([*source.text.split("\n"), ""], 1):
         if line.lstrip().startswith(("#", ";")):
@@ -55,7 +55,7 @@ def _iter_logical_lines(source: SourceFile) -> Iterable[tuple[str, Origin]]:
             logical_line = f"{logical_line[:-1]} "
             continue
         if logical_line.strip():
-            yield logical_line.strip(), Origin(source.file, first)
+            yield logical_line.strip(), SourceLine(source.file, first)
         logical_line, first = "", 0
 
 
@@ -93,7 +93,7 @@ def unquote_word(word: str) -> str:
         if piece == quote or (not quote and piece in {'"', "'"}):
             quote = "" if quote else piece
         elif len(piece) <= len(r"\n"):
-            raw += _ESCAPES.get(piece[1:], piece).encode()
+            raw += _BACKSLASH_ESCAPES.get(piece[1:], piece).encode()
         elif piece[1] == "u":
             raw += chr(int(piece.removeprefix("\\u"), 16)).encode(errors="surrogatepass")
         else:

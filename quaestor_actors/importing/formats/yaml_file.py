@@ -10,17 +10,17 @@ from typing import Final
 
 import yaml
 
-from quaestor_actors.config.yaml.loader import MAX_DEPTH, MAX_NODES, PLAIN_TAG, LimitedYamlLoader
+from quaestor_actors.config.yaml.loader import MAX_NESTING_DEPTH, MAX_NODES, PLAIN_TAG, LimitedYamlLoader
 from quaestor_actors.config.yaml.syntax_errors import explain_syntax_error
 from quaestor_actors.config.yaml.values import parse_scalar
 from quaestor_actors.importing.settings import SettingNode
-from quaestor_actors.importing.source import Origin, SourceFile
+from quaestor_actors.importing.source import SourceFile, SourceLine
 
-_REPLACING_TAGS: Final = frozenset({"!override", "!reset"})
+_OVERRIDE_TAGS: Final = frozenset({"!override", "!reset"})
 """The YAML tags that make a docker-compose value replace an earlier file's value instead of merging."""
 
 
-class ReplacementNode(SettingNode):
+class OverridingSettingNode(SettingNode):
     """A setting that replaces the value from an earlier file instead of being merged with it."""
 
     __slots__ = ()
@@ -41,10 +41,10 @@ def read_yaml(source: SourceFile) -> SettingNode:
         position = error.problem_mark or error.context_mark
         assert position is not None  # noqa: S101 - for the type checker
         place, cause = explain_syntax_error(error, source.text, position)
-        raise Origin(source.file, place.line).build_error(cause) from None
+        raise SourceLine(source.file, place.line).build_error(cause) from None
     reader = _YamlTreeBuilder(source)
-    tree = SettingNode(None, Origin(source.file)) if root is None else reader.convert_node(root, root, 0)
-    source.keep_comments(reader.find_comment_spans())
+    tree = SettingNode(None, SourceLine(source.file)) if root is None else reader.convert_node(root, root, 0)
+    source.record_comments(reader.find_comment_spans())
     return tree
 
 
@@ -57,11 +57,11 @@ class _YamlTreeBuilder:
     def convert_node(self, node: yaml.Node, key: yaml.Node, depth: int) -> SettingNode:
         origin = self._source.locate_offset(key.start_mark.index)
         self._node_count += 1
-        if depth > MAX_DEPTH or self._node_count > MAX_NODES:
+        if depth > MAX_NESTING_DEPTH or self._node_count > MAX_NODES:
             raise origin.build_error(
                 "the aliases (`*name`) contain themselves, or give too many values; write them out"
             )
-        kind = ReplacementNode if node.tag in _REPLACING_TAGS else SettingNode
+        kind = OverridingSettingNode if node.tag in _OVERRIDE_TAGS else SettingNode
         if node.tag == "!reset":
             return kind(None, origin)
         if isinstance(node, yaml.SequenceNode):
@@ -114,20 +114,20 @@ def add_override_file(files: Sequence[Path]) -> Sequence[Path]:
     return [files[0], *(file for file in others if file.is_file())][:2]
 
 
-def merge_trees(
+def merge_setting_trees(
     below: SettingNode | None, above: SettingNode, *, concatenated_keys: Container[str], name: str = ""
 ) -> SettingNode:
     """Merge one tree of settings over another.
 
     Mappings merge by key, and the lists under the keys in `concatenated_keys` are concatenated.
     """
-    if below is None or isinstance(above, ReplacementNode):
+    if below is None or isinstance(above, OverridingSettingNode):
         return above
     if above.value is None:
         return below
     if isinstance(below.value, dict) and isinstance(above.value, dict):
         changed = {
-            key: merge_trees(below.value.get(key), node, concatenated_keys=concatenated_keys, name=key)
+            key: merge_setting_trees(below.value.get(key), node, concatenated_keys=concatenated_keys, name=key)
             for key, node in above.value.items()
         }
         return SettingNode(below.value | changed, below.origin)

@@ -9,42 +9,42 @@ from pathlib import Path, PurePath
 from typing import Final
 
 from quaestor_actors.importing import quantities
-from quaestor_actors.importing.agents import Dependency, ImportedAgent, ImportedValue, ImportResult
+from quaestor_actors.importing.agents import ImportedAgent, ImportedDependency, ImportedValue, ImportResult
 from quaestor_actors.importing.commands import convert_shell_command, set_command, split_command
 from quaestor_actors.importing.formats.dockerfile import DockerImage, read_dockerfile
-from quaestor_actors.importing.formats.yaml_file import add_override_file, merge_trees, read_yaml
+from quaestor_actors.importing.formats.yaml_file import add_override_file, merge_setting_trees, read_yaml
 from quaestor_actors.importing.references import has_placeholders, resolve_path
-from quaestor_actors.importing.settings import LOGS_REASON, SettingNode, SourceSettings
-from quaestor_actors.importing.source import Origin, make_absolute
-from quaestor_actors.importing.variables import interpolate_variables, read_dotenv, take_variables
+from quaestor_actors.importing.settings import LOG_SETTING_IGNORED_REASON, SettingNode, SourceSettings
+from quaestor_actors.importing.source import SourceLine, make_absolute
+from quaestor_actors.importing.variables import consume_environment_variables, interpolate_variables, read_dotenv
 from quaestor_actors.util.paths import is_file
 
-_CONCATENATED_KEYS: Final = frozenset({"environment", "env_file", "depends_on", "ports", "volumes"})
+_KEYS_CONCATENATED_ON_MERGE: Final = frozenset({"environment", "env_file", "depends_on", "ports", "volumes"})
 _RESTART_TYPES: Final = {
     **dict.fromkeys(("no", "none", "false"), "temporary"),
     **dict.fromkeys(("always", "unless-stopped", "any"), "permanent"),
     "on-failure": "transient",
 }
-_CONDITIONS: Final = {
+_DEPENDS_ON_CONDITIONS: Final = {
     "service_started": "started",
     "service_healthy": "serving",
     "service_completed_successfully": "completed",
 }
-_NO_TOTAL_LIMIT_REASON: Final = "restarts have no total limit; `intensity` limits them within a period"
-_NO_IMAGE_REASON: Final = "there are no images; install the program and what it needs on this machine"
-_NO_PROGRAM_REASON: Final = "only its image knows the program; add executablePath, or remove the agent"
-_REASONS: Final = {
-    "build* pull_policy platform": _NO_IMAGE_REASON,
+_NO_TOTAL_RESTART_LIMIT_REASON: Final = "restarts have no total limit; `intensity` limits them within a period"
+_IMAGES_UNSUPPORTED_REASON: Final = "there are no images; install the program and what it needs on this machine"
+_UNKNOWN_PROGRAM_REASON: Final = "only its image knows the program; add executablePath, or remove the agent"
+_WARNING_REASONS_BY_SETTING: Final = {
+    "build* pull_policy platform": _IMAGES_UNSUPPORTED_REASON,
     "ports expose": "no ports are mapped: the program listens at its own port, on this machine",
     "volumes* tmpfs configs secrets": "nothing is mounted: the program sees the files of this machine",
     "network* links external_links hostname domainname extra_hosts dns*": "all programs share the network of this "
     "machine; write localhost for the names of services",
     "user group_add": "names a user of the image; set `user` to one of this machine",
-    "logging*": LOGS_REASON,
+    "logging*": LOG_SETTING_IGNORED_REASON,
     "container_name labels annotations deploy.labels": "agents have names only",
     "tty stdin_open": "members have no terminal",
     "develop": "quaestor does not watch the files of a program; use `quaestor restart` after a change",
-    "deploy.restart_policy.*": _NO_TOTAL_LIMIT_REASON,
+    "deploy.restart_policy.*": _NO_TOTAL_RESTART_LIMIT_REASON,
     "deploy.resources.reservations mem_reservation cpu_shares": "quaestor limits resources, and reserves none",
     "version": "concerns docker-compose itself",
 }
@@ -60,20 +60,24 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
     services: dict[str, SettingNode] = {}
     for file in add_override_file(files):
         for name, node in _read_services(file, result, dotenv_values, ()).items():
-            services[name] = merge_trees(services.get(name), node, concatenated_keys=_CONCATENATED_KEYS)
+            services[name] = merge_setting_trees(
+                services.get(name), node, concatenated_keys=_KEYS_CONCATENATED_ON_MERGE
+            )
     services = {name: node for name, node in services.items() if node.value is not None}
     result.program_count = len(services)
     for name, node in services.items():
         agent = result.add_agent(name, node.origin)
         settings = SourceSettings(node, agent, expand=lambda text, _: interpolate_variables(text, dotenv_values))
-        agent.variables = take_variables(settings, "environment", dotenv_values)
+        agent.environment_variables = consume_environment_variables(settings, "environment", dotenv_values)
         mounts = _translate_command(agent, settings, files[0].parent, result)
         _translate_dependencies(agent, settings)
         _translate_health_check(agent, settings, mounts)
         _translate_lifecycle(agent, settings)
         settings.mark_translated("extends", "x-*")
-        settings.warn_about_unused(_REASONS, _CONTAINER_ONLY_REASON)
-    result.differences.append("The programs run on this machine, without containers; check the paths and host names.")
+        settings.warn_about_unused(_WARNING_REASONS_BY_SETTING, _CONTAINER_ONLY_REASON)
+    result.behaviour_differences.append(
+        "The programs run on this machine, without containers; check the paths and host names."
+    )
 
 
 def _read_services(
@@ -83,28 +87,28 @@ def _read_services(
     top = SourceSettings(
         read_yaml(result.sources.read(file)), result, expand=lambda text, _: interpolate_variables(text, dotenv_values)
     )
-    result.name = result.name or top.take_value("name", str, "")
+    result.name = result.name or top.consume_resolved_value("name", str, "")
     services: dict[str, SettingNode] = {}
-    for item in top.take_items("include"):
-        for path in SourceSettings(item, result).take_items("path") if isinstance(item.value, dict) else [item]:
+    for item in top.consume_list("include"):
+        for path in SourceSettings(item, result).consume_list("path") if isinstance(item.value, dict) else [item]:
             other = _read_referenced_file(path, top, result, (*before, file))
             services |= _read_services(other, result, dotenv_values, (*before, file))
     # Files of the first version have their services at the top.
     is_old = not {"services", "include", "version"} & set(top)
-    part = top if is_old else top.take_section("services")
+    part = top if is_old else top.consume_section("services")
     for name in [name for name in part if not name.startswith("x-")]:
-        node = part.take_node(name) or SettingNode(None, part.locate(name))
+        node = part.consume_node(name) or SettingNode(None, part.locate_setting(name))
         if not isinstance(node.value, dict | None):
             raise node.origin.build_error(f"{name}: expected a service, a mapping with image, build or command")
         services[name] = _resolve_extends(node, top, result, ())
     top.mark_translated("name", "x-*")
-    top.warn_about_unused(_REASONS, _CONTAINER_ONLY_REASON)
+    top.warn_about_unused(_WARNING_REASONS_BY_SETTING, _CONTAINER_ONLY_REASON)
     return services
 
 
 def _read_referenced_file(name: SettingNode, top: SourceSettings, result: ImportResult, before: Sequence[Path]) -> Path:
     """Read the file that an `include` or `extends` setting refers to, and return its path."""
-    text = SourceSettings(SettingNode({"file": name}, name.origin), result).take_text("file") or ""
+    text = SourceSettings(SettingNode({"file": name}, name.origin), result).consume_text("file") or ""
     file = make_absolute(name.origin.file.parent / text)
     if file in before:
         raise name.origin.build_error("the files include each other in a circle; remove this")
@@ -117,7 +121,7 @@ def _read_referenced_file(name: SettingNode, top: SourceSettings, result: Import
 
 
 def _resolve_extends(
-    node: SettingNode, top: SourceSettings, result: ImportResult, before: tuple[Origin, ...]
+    node: SettingNode, top: SourceSettings, result: ImportResult, before: tuple[SourceLine, ...]
 ) -> SettingNode:
     """Return a service's settings merged over those of the service that it `extends`."""
     if not isinstance(node.value, dict) or (link := node.value.get("extends")) is None:
@@ -126,66 +130,66 @@ def _resolve_extends(
     file = _read_referenced_file(fields["file"], top, result, ()) if "file" in fields else link.origin.file
     root = SourceSettings(read_yaml(result.sources.read(file)), result)
     name = str(fields["service"].value) if "service" in fields else ""
-    base = (root.take_section("services") if "services" in root else root).take_node(name)
+    base = (root.consume_section("services") if "services" in root else root).consume_node(name)
     if base is None or link.origin in before:
         raise link.origin.build_error("extends: expected another service, which does not extend this one")
-    whole = merge_trees(
-        _resolve_extends(base, top, result, (*before, link.origin)), node, concatenated_keys=_CONCATENATED_KEYS
+    whole = merge_setting_trees(
+        _resolve_extends(base, top, result, (*before, link.origin)), node, concatenated_keys=_KEYS_CONCATENATED_ON_MERGE
     )
     return SettingNode(whole.value, node.origin)
 
 
-def _take_command_words(settings: SourceSettings, name: str) -> list[str] | None:
+def _consume_command_words(settings: SourceSettings, name: str) -> list[str] | None:
     """Return a service's command or entrypoint as a list of words, or None if it is not set."""
-    if node := settings.take_node(name):
-        with settings.guard_translation(name, node.origin):
+    if node := settings.consume_node(name):
+        with settings.catch_translation_errors(name, node.origin):
             if isinstance(node.value, list):
                 return [settings.expand_node(item) for item in node.value]
             return split_command(settings.expand_node(node))
     return None
 
 
-def _read_image(
+def _read_service_dockerfile(
     agent: ImportedAgent, settings: SourceSettings, directory: Path, result: ImportResult
 ) -> tuple[DockerImage, str]:
     """Return the settings from a service's Dockerfile, and the directory of its build context."""
-    node = settings.take_node("build")
+    node = settings.consume_node("build")
     if node is None:
         return DockerImage(), str(directory)
     is_long = isinstance(node.value, dict)
-    build = settings.take_section("build") if is_long else None
+    build = settings.consume_section("build") if is_long else None
     context = resolve_path(
-        str(directory), (build.take_text("context") if build else settings.take_text("build")) or "."
+        str(directory), (build.consume_text("context") if build else settings.consume_text("build")) or "."
     )
-    name, target = (build.take_text("dockerfile"), build.take_text("target")) if build else (None, None)
-    settings.add_warning("build", _NO_IMAGE_REASON)
+    name, target = (build.consume_text("dockerfile"), build.consume_text("target")) if build else (None, None)
+    settings.add_warning("build", _IMAGES_UNSUPPORTED_REASON)
     file = resolve_path(context, name or "Dockerfile")
     if has_placeholders(file) or not is_file(file):
         return DockerImage(), context
     image = read_dockerfile(result.sources.read(Path(file), node.origin), target or "")
-    for key, (value, origin) in image.variables.items():
+    for key, (value, origin) in image.environment_variables.items():
         # The variables of env_file would win over it, and do not here.
         if value is None or key in {"PATH", "HOME"} or "env_file" in settings:
             agent.add_warning(origin, f"ENV {key}", "concerns the image; add it if the program needs it")
-        elif key not in agent.variables:
-            agent.variables[key] = ImportedValue(value, origin)
+        elif key not in agent.environment_variables:
+            agent.environment_variables[key] = ImportedValue(value, origin)
     return image, context
 
 
-def _take_image_name(settings: SourceSettings) -> str:
+def _consume_image_name(settings: SourceSettings) -> str:
     """Return a service's image name, and warn that images are not supported.
 
     Variables in the name are replaced by their defaults.
     """
-    node = settings.take_node("image")
-    settings.add_warning("image", _NO_IMAGE_REASON)
+    node = settings.consume_node("image")
+    settings.add_warning("image", _IMAGES_UNSUPPORTED_REASON)
     return re.sub(r"\$\{\w+:?-([^}]*)\}", r"\1", node.value) if node and isinstance(node.value, str) else ""
 
 
-def _take_mounts(settings: SourceSettings, directory: Path) -> dict[str, str]:
+def _consume_bind_mounts(settings: SourceSettings, directory: Path) -> dict[str, str]:
     """Return the host directory of each of a service's bind mounts, by its path in the container."""
     mounts = {}
-    for item in settings.take_items("volumes"):
+    for item in settings.consume_list("volumes"):
         if isinstance(item.value, dict):
             host_path, container_path = (
                 str(item.value[key].value) if key in item.value else "" for key in ("source", "target")
@@ -194,7 +198,7 @@ def _take_mounts(settings: SourceSettings, directory: Path) -> dict[str, str]:
             host_path, container_path, *_ = f"{item.value}:".split(":")
         if container_path and host_path.startswith((".", "/")) and "$" not in host_path:
             mounts[container_path] = resolve_path(str(directory), host_path)
-    settings.add_warning("volumes", _REASONS["volumes* tmpfs configs secrets"])
+    settings.add_warning("volumes", _WARNING_REASONS_BY_SETTING["volumes* tmpfs configs secrets"])
     return mounts
 
 
@@ -224,21 +228,21 @@ def _translate_command(
 
     The mounts are the directories of this machine that the container sees.
     """
-    image, context = _read_image(agent, settings, working_directory, result)
-    agent.image = image.base or _take_image_name(settings)
+    image, context = _read_service_dockerfile(agent, settings, working_directory, result)
+    agent.image = image.base_image or _consume_image_name(settings)
     # A Dockerfile usually copies the directory from which it is built to its WORKDIR.
-    mounts = {image.directory: context} | _take_mounts(settings, working_directory)
-    directory = _find_host_path(settings.take_text("working_dir") or image.directory, mounts)
-    agent.set("workingDirectory", directory or context, settings.find_origin("working_dir"))
+    mounts = {image.directory: context} | _consume_bind_mounts(settings, working_directory)
+    directory = _find_host_path(settings.consume_text("working_dir") or image.directory, mounts)
+    agent.set_key("workingDirectory", directory or context, settings.find_origin("working_dir"))
     if directory is None:
         settings.add_warning("working_dir", "is a directory of the image; the program runs in the project's directory")
     if files := [
         file
-        for item in settings.take_items("env_file")
+        for item in settings.consume_list("env_file")
         if (file := _resolve_env_file(item, settings, working_directory))
     ]:
-        agent.set("envFile", files, settings.find_origin("env_file"))
-    entrypoint, command = _take_command_words(settings, "entrypoint"), _take_command_words(settings, "command")
+        agent.set_key("envFile", files, settings.find_origin("env_file"))
+    entrypoint, command = _consume_command_words(settings, "entrypoint"), _consume_command_words(settings, "command")
     if entrypoint is None:
         entrypoint, command = image.entrypoint, image.command if command is None else command
     words = _map_paths_to_host([*entrypoint, *(command or [])], mounts)
@@ -246,15 +250,15 @@ def _translate_command(
     if words and not words[0].startswith("-"):
         set_command(agent, words, origin)
     else:
-        agent.add_warning(agent.origin, agent.program, _NO_PROGRAM_REASON)
+        agent.add_warning(agent.origin, agent.program, _UNKNOWN_PROGRAM_REASON)
         if words:
-            agent.set("commandLineArguments", words, origin)
+            agent.set_key("commandLineArguments", words, origin)
     return mounts
 
 
 def _resolve_env_file(item: SettingNode, settings: SourceSettings, directory: Path) -> str | None:
     fields = item.value if isinstance(item.value, dict) else {"path": item}
-    with settings.guard_translation("env_file", item.origin):
+    with settings.catch_translation_errors("env_file", item.origin):
         file = resolve_path(str(directory), settings.expand_node(fields.get("path", item)))
         if (
             "required" not in fields
@@ -268,47 +272,49 @@ def _resolve_env_file(item: SettingNode, settings: SourceSettings, directory: Pa
 
 def _translate_dependencies(agent: ImportedAgent, settings: SourceSettings) -> None:
     links: dict[str, SettingNode] = {}
-    for item in settings.take_items("depends_on"):
+    for item in settings.consume_list("depends_on"):
         links |= item.value if isinstance(item.value, dict) else {str(item.value): SettingNode(None, item.origin)}
     for name, node in links.items():
         link = SourceSettings(node, agent, path=f"depends_on.{name}.")
-        condition = link.take_value("condition", partial(quantities.parse_choice, _CONDITIONS), "started")
-        agent.dependencies.append(Dependency(name, condition, "depends_on", node.origin))
+        condition = link.consume_resolved_value(
+            "condition", partial(quantities.parse_choice, _DEPENDS_ON_CONDITIONS), "started"
+        )
+        agent.dependencies.append(ImportedDependency(name, condition, "depends_on", node.origin))
         link.warn_about_unused({}, "an agent always waits for the others at its start, and does not restart with them")
 
 
-def _take_health_test(check: SourceSettings) -> list[str]:
+def _consume_health_check_command(check: SourceSettings) -> list[str]:
     """Return the `test` of a service's health check as a list of words that begins with CMD or NONE."""
-    node = check.take_node("test")
+    node = check.consume_node("test")
     if node is not None and isinstance(node.value, list):
-        words = _take_command_words(check, "test") or []
+        words = _consume_command_words(check, "test") or []
     else:
-        words = ["CMD-SHELL", check.take_text("test") or ""]
+        words = ["CMD-SHELL", check.consume_text("test") or ""]
     script = " ".join(words[1:]) if words[:1] == ["CMD-SHELL"] else None
     return words if script is None else ["CMD", *convert_shell_command(script)] if script.strip() else []
 
 
 def _translate_health_check(agent: ImportedAgent, settings: SourceSettings, mounts: Mapping[str, str]) -> None:
-    check = settings.take_section("healthcheck")
-    words = _take_health_test(check)
+    check = settings.consume_section("healthcheck")
+    words = _consume_health_check_command(check)
     interval, timeout = (
-        check.take_value(name, quantities.parse_duration_s, 0.0) or 30 for name in ("interval", "timeout")
+        check.consume_resolved_value(name, quantities.parse_duration_s, 0.0) or 30 for name in ("interval", "timeout")
     )
     retries, grace = (
-        check.take_value("retries", quantities.parse_integer, 0) or 3,
-        check.take_value("start_period", quantities.parse_duration_s, 0.0),
+        check.consume_resolved_value("retries", quantities.parse_integer, 0) or 3,
+        check.consume_resolved_value("start_period", quantities.parse_duration_s, 0.0),
     )
-    if check.take_value("disable", quantities.parse_boolean, default=False) or words == ["NONE"]:
+    if check.consume_resolved_value("disable", quantities.parse_boolean, default=False) or words == ["NONE"]:
         return
     if not words[1:]:
         settings.add_warning("healthcheck", "has no test that can be imported; add a `probe`")
         return
-    agent.set("probe", "exec", settings.find_origin("healthcheck"))
-    agent.set("probeCommand", _map_paths_to_host(words[1:], mounts), check.find_origin("test"))
-    agent.set("probeIntervalSeconds", interval, check.find_origin("interval"))
-    agent.set("probeTimeoutSeconds", timeout, check.find_origin("timeout"))
-    agent.set("failureThreshold", retries, check.find_origin("retries"))
-    agent.set("startupWaitSeconds", grace + interval * retries, check.find_origin("start_period"))
+    agent.set_key("probe", "exec", settings.find_origin("healthcheck"))
+    agent.set_key("probeCommand", _map_paths_to_host(words[1:], mounts), check.find_origin("test"))
+    agent.set_key("probeIntervalSeconds", interval, check.find_origin("interval"))
+    agent.set_key("probeTimeoutSeconds", timeout, check.find_origin("timeout"))
+    agent.set_key("failureThreshold", retries, check.find_origin("retries"))
+    agent.set_key("startupWaitSeconds", grace + interval * retries, check.find_origin("start_period"))
     settings.add_warning("healthcheck", "an unhealthy member is ended here; Docker only marks it")
 
 
@@ -317,14 +323,17 @@ def _parse_restart_policy(text: str) -> str:
 
 
 def _translate_lifecycle(agent: ImportedAgent, settings: SourceSettings) -> None:
-    deploy = settings.take_section("deploy")
-    policy, limits = deploy.take_section("restart_policy"), deploy.take_section("resources").take_section("limits")
+    deploy = settings.consume_section("deploy")
+    policy, limits = (
+        deploy.consume_section("restart_policy"),
+        deploy.consume_section("resources").consume_section("limits"),
+    )
     settings.translate_to_key("restart", "restart", _parse_restart_policy, "temporary")
-    if ":" in settings.take_value("restart", str, ""):
-        settings.add_warning("restart", _NO_TOTAL_LIMIT_REASON)
+    if ":" in settings.consume_resolved_value("restart", str, ""):
+        settings.add_warning("restart", _NO_TOTAL_RESTART_LIMIT_REASON)
     if "restart_policy" in deploy:
         policy.translate_to_key("condition", "restart", _parse_restart_policy, "permanent")
-    if delay := policy.take_value("delay", quantities.parse_duration_s, 0.0):
+    if delay := policy.consume_resolved_value("delay", quantities.parse_duration_s, 0.0):
         agent.set_backoff(delay, policy.find_origin("delay"))
     settings.translate_to_key("stop_signal", "stopSignal", quantities.parse_signal_name)
     settings.translate_to_key("stop_grace_period", "maxShutdownTimeSeconds", quantities.parse_duration_s, 10)
@@ -332,26 +341,26 @@ def _translate_lifecycle(agent: ImportedAgent, settings: SourceSettings) -> None
     deploy.translate_to_key("replicas", "processCount", quantities.parse_process_count)
     for part, memory in ((settings, "mem_limit"), (limits, "memory")):
         # 0 means no limit.
-        if megabytes := part.take_value(memory, quantities.parse_megabytes, 0):
-            agent.set("memoryLimitMegabytes", megabytes, part.find_origin(memory))
-        if cpus := part.take_value("cpus", quantities.parse_number, 0.0):
-            agent.set("cpuLimit", cpus, part.find_origin("cpus"))
-    if rlimits := _translate_ulimits(settings.take_section("ulimits")):
-        agent.set("rlimits", rlimits, settings.find_origin("ulimits"))
-    if settings.take_items("profiles"):
-        agent.keep_stopped(settings.locate("profiles"), "profiles")
+        if megabytes := part.consume_resolved_value(memory, quantities.parse_megabytes, 0):
+            agent.set_key("memoryLimitMegabytes", megabytes, part.find_origin(memory))
+        if cpus := part.consume_resolved_value("cpus", quantities.parse_number, 0.0):
+            agent.set_key("cpuLimit", cpus, part.find_origin("cpus"))
+    if rlimits := _translate_ulimits(settings.consume_section("ulimits")):
+        agent.set_key("rlimits", rlimits, settings.find_origin("ulimits"))
+    if settings.consume_list("profiles"):
+        agent.disable_autostart(settings.locate_setting("profiles"), "profiles")
 
 
 def _translate_ulimits(limits: SourceSettings) -> dict[str, str]:
     rlimits = {}
     for name in limits:
-        node = limits.take_node(name)
+        node = limits.consume_node(name)
         if node and isinstance(node.value, dict):
-            both = limits.take_section(name)
-            value = both.take_value("soft", quantities.parse_integer, -1)
-            if both.take_value("hard", quantities.parse_integer, value) != value:
+            both = limits.consume_section(name)
+            value = both.consume_resolved_value("soft", quantities.parse_integer, -1)
+            if both.consume_resolved_value("hard", quantities.parse_integer, value) != value:
                 both.add_warning("hard", "the soft and the hard limit are the same here; both are the soft one")
         else:
-            value = limits.take_value(name, quantities.parse_integer, -1)
+            value = limits.consume_resolved_value(name, quantities.parse_integer, -1)
         rlimits[name] = "unlimited" if value < 0 else str(value)
     return rlimits

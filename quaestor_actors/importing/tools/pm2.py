@@ -23,12 +23,12 @@ from quaestor_actors.importing.references import (
     replace_placeholders,
     resolve_path,
 )
-from quaestor_actors.importing.schedules import from_cron
-from quaestor_actors.importing.settings import LOGS_REASON, SettingNode, SourceSettings, UnknownValue
-from quaestor_actors.importing.source import Origin, SourceFile, make_absolute
+from quaestor_actors.importing.schedules import convert_cron_to_schedule
+from quaestor_actors.importing.settings import LOG_SETTING_IGNORED_REASON, SettingNode, SourceSettings, UnknownValue
+from quaestor_actors.importing.source import SourceFile, SourceLine, make_absolute
 from quaestor_actors.importing.variables import read_dotenv
 
-_INTERPRETERS: Final = {
+_INTERPRETERS_BY_SUFFIX: Final = {
     **dict.fromkeys((".js", ".cjs", ".mjs"), "node"),
     **dict.fromkeys((".ts", ".tsx"), "bun"),
     ".sh": "bash",
@@ -38,7 +38,7 @@ _INTERPRETERS: Final = {
     ".pl": "perl",
     ".coffee": "coffee",
 }
-_ALIASES: Final = {
+_SETTING_ALIASES: Final = {
     **dict.fromkeys(("exec", "cmd", "command"), "script"),
     **dict.fromkeys(("interpreter_args", "interpreterArgs"), "node_args"),
     "exec_interpreter": "interpreter",
@@ -51,12 +51,12 @@ _ARGUMENT_PATTERN: Final = re.compile(r"""[^\s"'=]+=(?:"[^"]*"|'[^']*')|"([^"]*)
 pm2 strips the quotes only from a whole argument.
 """
 
-_NEEDS_EXECUTION_REASON: Final = (
+_DYNAMIC_VALUE_WARNING: Final = (
     "only running the JavaScript could tell it; if you trust the file, import the output of "
     "`node -p 'JSON.stringify(require(\"./FILE\"), null, 2)'`"
 )
-_REASONS: Final = {
-    "out* err* log* merge_logs combine_logs time disable_logs": LOGS_REASON,
+_UNSUPPORTED_SETTING_REASONS: Final = {
+    "out* err* log* merge_logs combine_logs time disable_logs": LOG_SETTING_IGNORED_REASON,
     "watch* ignore_watch": "quaestor does not watch the files of a program; use `quaestor restart` after a change",
     "env_*": "another set of variables; choose it with --env",
     "max_restarts": "a program that fails at its start is tried again; `intensity` sets a limit",
@@ -79,17 +79,19 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
         for node in _list_apps(root, result):
             result.program_count += 1
             if isinstance(node.value, dict):
-                has_profile |= f"env_{result.profile}" in node.value
+                has_profile |= f"env_{result.pm2_profile}" in node.value
                 for agent in _translate_app(node, expand, result):
                     if env_file and env_file.is_file():
-                        agent.set("envFile", str(env_file))
+                        agent.set_key("envFile", str(env_file))
             elif isinstance(node.value, UnknownValue):
-                result.add_warning(node.origin, "an app", _NEEDS_EXECUTION_REASON)
+                result.add_warning(node.origin, "an app", _DYNAMIC_VALUE_WARNING)
             else:
                 raise node.origin.build_error("expected an app, a mapping with name and script")
-    if result.profile and not has_profile:
-        raise Origin(files[0]).build_error(f"no app has env_{result.profile}; correct --env, or leave it out")
-    result.differences.append("A program that keeps failing is not given up: it is tried again after a backoff.")
+    if result.pm2_profile and not has_profile:
+        raise SourceLine(files[0]).build_error(f"no app has env_{result.pm2_profile}; correct --env, or leave it out")
+    result.behaviour_differences.append(
+        "A program that keeps failing is not given up: it is tried again after a backoff."
+    )
 
 
 def _read_ecosystem_file(source: SourceFile, result: ImportResult) -> tuple[SettingNode, Path | None]:
@@ -102,13 +104,13 @@ def _read_ecosystem_file(source: SourceFile, result: ImportResult) -> tuple[Sett
         from quaestor_actors.importing.formats.javascript import read_javascript  # noqa: PLC0415 - of an extra
     except ImportError:
         remedy = "run: pip install 'quaestor-actors[import]'"
-        raise OperationError(f"{Origin(source.file)} is JavaScript, and needs a parser; {remedy}") from None
+        raise OperationError(f"{SourceLine(source.file)} is JavaScript, and needs a parser; {remedy}") from None
     module = read_javascript(source, is_expression=is_expression)
     for origin in module.skipped_statements:
         result.add_warning(
             origin, "a statement", "only running the JavaScript could tell what it does; check the agents"
         )
-    return module.exported_value, make_absolute(source.file.parent / module.dotenv) if module.dotenv else None
+    return module.exported_value, make_absolute(source.file.parent / module.dotenv_file) if module.dotenv_file else None
 
 
 def _is_json(text: str) -> bool:
@@ -119,7 +121,7 @@ def _is_json(text: str) -> bool:
     return True
 
 
-def _apply_dotenv_defaults(dotenv_values: dict[str, str], text: str, _: Origin) -> str:
+def _apply_dotenv_defaults(dotenv_values: dict[str, str], text: str, _: SourceLine) -> str:
     """Return `text` with the values from the dotenv file as the defaults of its variable placeholders."""
     return replace_placeholders(
         text, lambda name, default: make_variable_placeholder(name, dotenv_values.get(name) or default)
@@ -131,29 +133,29 @@ def _list_apps(root: SettingNode, result: ImportResult) -> list[SettingNode]:
         if isinstance(root.value[name].value, UnknownValue):
             return [root.value[name]]
         settings = SourceSettings(root, result)
-        apps = settings.take_items(name)
-        settings.warn_about_unused(_REASONS)
+        apps = settings.consume_list(name)
+        settings.warn_about_unused(_UNSUPPORTED_SETTING_REASONS)
         return apps
     return root.value if isinstance(root.value, list) else [root] if root.value else []
 
 
 def _translate_app(
-    node: SettingNode, expand: Callable[[str, Origin], str], result: ImportResult
+    node: SettingNode, expand: Callable[[str, SourceLine], str], result: ImportResult
 ) -> list[ImportedAgent]:
     """Translate a pm2 app to one agent per instance, and add the agents to `result`.
 
     Each instance needs its own agent, because it gets its number in an environment variable.
     """
     assert isinstance(node.value, dict)  # noqa: S101 - for the type checker
-    node = SettingNode({_ALIASES.get(name, name): each for name, each in node.value.items()}, node.origin)
+    node = SettingNode({_SETTING_ALIASES.get(name, name): each for name, each in node.value.items()}, node.origin)
     scratch = ImportedAgent("", node.origin)
     first = SourceSettings(node, scratch, expand=expand)
     if "script" not in first and not any(name.startswith("... (") for name in first):
         raise node.origin.build_error("an app has no script; add script, or leave the app out")
-    script = first.take_text("script") or ""
-    name = first.take_value("name", str, PurePath(script).stem)
+    script = first.consume_text("script") or ""
+    name = first.consume_resolved_value("name", str, PurePath(script).stem)
     count = _count_instances(
-        first, is_node=(first.take_text("interpreter") or _choose_interpreter(script)).endswith(("node", "bun"))
+        first, is_node=(first.consume_text("interpreter") or _choose_interpreter(script)).endswith(("node", "bun"))
     )
     agents = []
     for number in range(count):
@@ -161,19 +163,19 @@ def _translate_app(
         agent.warnings += scratch.warnings
         settings = SourceSettings(node, agent, expand=expand)
         settings.mark_translated("name", "instances", "exec_mode")
-        _translate_variables(agent, settings, number, result.profile)
+        _translate_variables(agent, settings, number, result.pm2_profile)
         _translate_command(agent, settings)
         _translate_restarts(agent, settings)
-        settings.warn_about_unused(_REASONS)
+        settings.warn_about_unused(_UNSUPPORTED_SETTING_REASONS)
         agents.append(agent)
     return agents
 
 
 def _count_instances(settings: SourceSettings, *, is_node: bool) -> int:
-    given = settings.take_value(
+    given = settings.consume_resolved_value(
         "instances", lambda text: 0 if text.lower() == "max" else quantities.parse_integer(text), 1
     )
-    mode = settings.take_value("exec_mode", str, "cluster" if is_node else "fork")
+    mode = settings.consume_resolved_value("exec_mode", str, "cluster" if is_node else "fork")
     if given != 1 and mode.startswith("cluster"):
         reason = "became one process: in cluster mode all share a port. For more, set processCount and PORT: '{Port}'"
         settings.add_warning("instances", reason)
@@ -183,42 +185,42 @@ def _count_instances(settings: SourceSettings, *, is_node: bool) -> int:
 
 def _translate_variables(agent: ImportedAgent, settings: SourceSettings, number: int, profile: str) -> None:
     for name in ("env", f"env_{profile}") if profile else ("env",):
-        part = settings.take_section(name)
+        part = settings.consume_section(name)
         for key in part:
             if (text := _take_variable_text(part, key)) is not None:
-                agent.variables[key] = ImportedValue(text, part.find_origin(key))
-    if port := settings.take_text("port"):
-        agent.variables["PORT"] = ImportedValue(port, settings.find_origin("port"))
-    counted = settings.take_value("increment_var", str, "")
-    if counted in agent.variables and number:
-        entry = agent.variables[counted]
+                agent.environment_variables[key] = ImportedValue(text, part.find_origin(key))
+    if port := settings.consume_text("port"):
+        agent.environment_variables["PORT"] = ImportedValue(port, settings.find_origin("port"))
+    counted = settings.consume_resolved_value("increment_var", str, "")
+    if counted in agent.environment_variables and number:
+        entry = agent.environment_variables[counted]
         if str(entry.value).isdecimal():
-            agent.variables[counted] = ImportedValue(str(int(str(entry.value)) + number), entry.origin)
+            agent.environment_variables[counted] = ImportedValue(str(int(str(entry.value)) + number), entry.origin)
         else:
             settings.add_warning("increment_var", f"{counted} is no fixed number; give each agent its own value")
-    instance = settings.take_value("instance_var", str, "NODE_APP_INSTANCE")
-    agent.variables[instance] = ImportedValue(str(number), settings.find_origin("instance_var"))
+    instance = settings.consume_resolved_value("instance_var", str, "NODE_APP_INSTANCE")
+    agent.environment_variables[instance] = ImportedValue(str(number), settings.find_origin("instance_var"))
 
 
 def _take_variable_text(settings: SourceSettings, name: str) -> str | None:
-    node = settings.take_node(name)
+    node = settings.consume_node(name)
     if node is not None and isinstance(node.value, list | dict):
         settings.add_warning(name, "a variable is a text here; write the list or the mapping as the program reads it")
         return None
     # For `NAME: process.env.NAME` the member inherits the variable.
-    return None if node is None or find_sole_variable(str(node.value)) == name else settings.take_text(name)
+    return None if node is None or find_sole_variable(str(node.value)) == name else settings.consume_text(name)
 
 
 def _choose_interpreter(script: str) -> str:
     """Return the interpreter for a script, or "none" if the script is run directly."""
-    interpreter = "none" if " " in script else _INTERPRETERS.get(PurePath(script).suffix, "none")
+    interpreter = "none" if " " in script else _INTERPRETERS_BY_SUFFIX.get(PurePath(script).suffix, "none")
     return "python3" if interpreter == "python" and not shutil.which("python") else interpreter
 
 
 def _take_arguments(settings: SourceSettings, name: str) -> list[str]:
-    node = settings.take_node(name)
+    node = settings.consume_node(name)
     if node is not None:
-        with settings.guard_translation(name, node.origin):
+        with settings.catch_translation_errors(name, node.origin):
             if isinstance(node.value, list):
                 return [settings.expand_node(item) for item in node.value]
             words = (found[found.lastindex or 0] for found in _ARGUMENT_PATTERN.finditer(settings.expand_node(node)))
@@ -227,25 +229,25 @@ def _take_arguments(settings: SourceSettings, name: str) -> list[str]:
 
 
 def _translate_command(agent: ImportedAgent, settings: SourceSettings) -> None:
-    directory = resolve_path(str(agent.origin.file.parent), settings.take_text("cwd") or ".")
-    agent.set("workingDirectory", directory, settings.find_origin("cwd"))
-    script = settings.take_text("script") or ""
-    interpreter = settings.take_text("interpreter") or _choose_interpreter(script)
+    directory = resolve_path(str(agent.origin.file.parent), settings.consume_text("cwd") or ".")
+    agent.set_key("workingDirectory", directory, settings.find_origin("cwd"))
+    script = settings.consume_text("script") or ""
+    interpreter = settings.consume_text("interpreter") or _choose_interpreter(script)
     if interpreter.startswith("node@"):
         settings.add_warning("interpreter", "became the node in PATH; write the path of another version")
         interpreter = "node"
     if "python" in interpreter:
-        agent.variables["PYTHONUNBUFFERED"] = ImportedValue("1")
+        agent.environment_variables["PYTHONUNBUFFERED"] = ImportedValue("1")
     if " " in script:
         settings.add_warning("args", "pm2 ignores it, because the script has a space and is a command of the shell")
         set_command(agent, convert_shell_command(script, ("bash", "-c")), settings.find_origin("script"))
     elif script:
         words = [*_build_script_command(settings, script, interpreter, directory), *_take_arguments(settings, "args")]
         set_command(agent, words, settings.find_origin("script"))
-    if user := settings.take_text("user"):
-        agent.set("user", user, settings.find_origin("user"))
-    if (watch := settings.take_node("watch")) and watch.value not in (False, "false"):
-        settings.add_warning("watch", _REASONS["watch* ignore_watch"])
+    if user := settings.consume_text("user"):
+        agent.set_key("user", user, settings.find_origin("user"))
+    if (watch := settings.consume_node("watch")) and watch.value not in (False, "false"):
+        settings.add_warning("watch", _UNSUPPORTED_SETTING_REASONS["watch* ignore_watch"])
 
 
 def _build_script_command(settings: SourceSettings, script: str, interpreter: str, directory: str) -> list[str]:
@@ -283,31 +285,32 @@ def _parse_milliseconds(text: str) -> float:
 
 
 def _translate_restarts(agent: ImportedAgent, settings: SourceSettings) -> None:
-    restarts = settings.take_value("autorestart", quantities.parse_boolean, default=True)
-    agent.set("restart", "permanent" if restarts else "temporary", settings.find_origin("autorestart"))
-    codes = [str(item.value).removesuffix(".0") for item in settings.take_items("stop_exit_codes")]
+    restarts = settings.consume_resolved_value("autorestart", quantities.parse_boolean, default=True)
+    agent.set_key("restart", "permanent" if restarts else "temporary", settings.find_origin("autorestart"))
+    codes = [str(item.value).removesuffix(".0") for item in settings.consume_list("stop_exit_codes")]
     if restarts and "0" in codes:
-        agent.set("restart", "transient", settings.find_origin("stop_exit_codes"))
+        agent.set_key("restart", "transient", settings.find_origin("stop_exit_codes"))
     if set(codes) - {"0"}:
-        settings.add_warning("stop_exit_codes", _REASONS["stop_exit_codes"])
+        settings.add_warning("stop_exit_codes", _UNSUPPORTED_SETTING_REASONS["stop_exit_codes"])
     settings.translate_to_key("min_uptime", "stableSeconds", _parse_milliseconds, 1)
     growing, fixed = (
-        settings.take_value(name, _parse_milliseconds, 0.0) for name in ("exp_backoff_restart_delay", "restart_delay")
+        settings.consume_resolved_value(name, _parse_milliseconds, 0.0)
+        for name in ("exp_backoff_restart_delay", "restart_delay")
     )
     if growing:
         agent.set_backoff(growing, settings.find_origin("exp_backoff_restart_delay"), factor=1.5, longest=15)
     elif fixed:
         agent.set_backoff(fixed, settings.find_origin("restart_delay"))
     settings.translate_to_key("max_memory_restart", "recyclingMemoryMegabytes", quantities.parse_megabytes)
-    agent.set("stopSignal", "SIGINT")
+    agent.set_key("stopSignal", "SIGINT")
     settings.translate_to_key("kill_timeout", "maxShutdownTimeSeconds", _parse_milliseconds, 1.6)
-    if not restarts and (schedule := settings.take_value("cron_restart", _parse_cron_restart, "")):
-        agent.make_job(schedule, settings.locate("cron_restart"))
-        agent.set("overlappingRuns", "replace")
+    if not restarts and (schedule := settings.consume_resolved_value("cron_restart", _parse_cron_restart, "")):
+        agent.convert_to_scheduled_job(schedule, settings.locate_setting("cron_restart"))
+        agent.set_key("overlappingRuns", "replace")
         settings.add_warning("cron_restart", "became a job, which runs by its schedule only, and not at the start, too")
-    if not settings.take_value("autostart", quantities.parse_boolean, default=True):
-        agent.keep_stopped(settings.locate("autostart"), "autostart")
+    if not settings.consume_resolved_value("autostart", quantities.parse_boolean, default=True):
+        agent.disable_autostart(settings.locate_setting("autostart"), "autostart")
 
 
 def _parse_cron_restart(text: str) -> str:
-    return "" if text in {"0", "false"} else from_cron(text)
+    return "" if text in {"0", "false"} else convert_cron_to_schedule(text)

@@ -10,14 +10,19 @@ from pathlib import Path
 from typing import Final
 
 from quaestor_actors.importing import quantities
-from quaestor_actors.importing.agents import Dependency, ImportedAgent, ImportedValue, ImportResult
+from quaestor_actors.importing.agents import ImportedAgent, ImportedDependency, ImportedValue, ImportResult
 from quaestor_actors.importing.commands import convert_shell_command, set_command
-from quaestor_actors.importing.formats.yaml_file import add_override_file, merge_trees, read_yaml
-from quaestor_actors.importing.references import NoCounterpartError, resolve_path
-from quaestor_actors.importing.schedules import from_cron, from_interval
-from quaestor_actors.importing.settings import LOGS_REASON, SettingNode, SourceSettings, as_text
-from quaestor_actors.importing.source import Origin, make_absolute
-from quaestor_actors.importing.variables import interpolate_variables, read_dotenv, take_variables
+from quaestor_actors.importing.formats.yaml_file import add_override_file, merge_setting_trees, read_yaml
+from quaestor_actors.importing.references import UntranslatableSettingError, resolve_path
+from quaestor_actors.importing.schedules import convert_cron_to_schedule, convert_interval_to_schedule
+from quaestor_actors.importing.settings import (
+    LOG_SETTING_IGNORED_REASON,
+    SettingNode,
+    SourceSettings,
+    format_setting_as_text,
+)
+from quaestor_actors.importing.source import SourceLine, make_absolute
+from quaestor_actors.importing.variables import consume_environment_variables, interpolate_variables, read_dotenv
 
 _MERGED_LIST_KEYS: Final = frozenset({"environment"})
 _RESTART_TYPES: Final = {
@@ -26,15 +31,15 @@ _RESTART_TYPES: Final = {
     "on_failure": "transient",
     "always": "permanent",
 }
-_CONDITIONS: Final = {
+_DEPENDENCY_CONDITIONS: Final = {
     "process_started": "started",
     "process_healthy": "serving",
     "process_log_ready": "serving",
     "process_completed": "completed",
     "process_completed_successfully": "completed",
 }
-_UNSUPPORTED_REASONS: Final = {
-    "log_* *.log_* disable_ansi_colors truncate_log": LOGS_REASON,
+_UNSUPPORTED_SETTING_REASONS: Final = {
+    "log_* *.log_* disable_ansi_colors truncate_log": LOG_SETTING_IGNORED_REASON,
     "version is_strict is_tui_disabled mcp* monitor_*": "concerns process-compose itself",
     "description namespace": "agents have names only",
     "is_daemon": "a member must stay in the foreground; take away the option with which the program detaches",
@@ -57,18 +62,18 @@ class _ProjectSettings:
     """The top-level settings of process-compose.yaml, which apply to all of its processes."""
 
     directory: Path
-    dotenv: Mapping[str, str]
+    dotenv_values: Mapping[str, str]
     expands_variables: bool
-    interpreter: tuple[str, str] = ("bash", "-c")
-    vars: Mapping[str, str]
-    variables: Mapping[str, ImportedValue]
+    shell_command: tuple[str, str] = ("bash", "-c")
+    template_variables: Mapping[str, str]
+    environment_variables: Mapping[str, ImportedValue]
 
-    def expand_text(self, names: Mapping[str, str] | None, text: str, _: Origin) -> str:
+    def expand_text(self, names: Mapping[str, str] | None, text: str, _: SourceLine) -> str:
         """Expand the environment variables and the `{{.NAME}}` templates in a setting's text.
 
         The templates are left alone if `names` is None.
         """
-        text = interpolate_variables(text, self.dotenv) if self.expands_variables else text
+        text = interpolate_variables(text, self.dotenv_values) if self.expands_variables else text
         return text if names is None else _render_template(text, names)
 
 
@@ -79,52 +84,56 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
     """
     root = None
     for file in add_override_file(files):
-        root = merge_trees(root, _read_extending_file(file, result, ()), concatenated_keys=_MERGED_LIST_KEYS)
+        root = merge_setting_trees(root, _read_file_with_extends(file, result, ()), concatenated_keys=_MERGED_LIST_KEYS)
     assert root is not None  # noqa: S101 - for the type checker
     plain = SourceSettings(root, result)
-    expands_variables = not plain.take_value("disable_env_expansion", quantities.parse_boolean, default=False)
+    expands_variables = not plain.consume_resolved_value(
+        "disable_env_expansion", quantities.parse_boolean, default=False
+    )
     base = _ProjectSettings(
         directory=files[0].parent,
-        dotenv=read_dotenv(result.sources, files[0].with_name(".env")),
+        dotenv_values=read_dotenv(result.sources, files[0].with_name(".env")),
         expands_variables=expands_variables,
-        vars={},
-        variables={},
+        template_variables={},
+        environment_variables={},
     )
     top = SourceSettings(root, result, expand=partial(base.expand_text, None))
-    shell = top.take_section("shell")
+    shell = top.consume_section("shell")
     project = replace(
         base,
-        interpreter=(shell.take_text("shell_command") or "bash", shell.take_text("shell_argument") or "-c"),
-        vars=_read_template_vars(top),
-        variables=take_variables(top, "environment", {}),
+        shell_command=(shell.consume_text("shell_command") or "bash", shell.consume_text("shell_argument") or "-c"),
+        template_variables=_read_template_vars(top),
+        environment_variables=consume_environment_variables(top, "environment", {}),
     )
-    result.name = top.take_value("name", str, "")
-    processes = top.take_section("processes")
-    nodes = {name: processes.take_node(name) or SettingNode(None, processes.locate(name)) for name in processes}
+    result.name = top.consume_resolved_value("name", str, "")
+    processes = top.consume_section("processes")
+    nodes = {
+        name: processes.consume_node(name) or SettingNode(None, processes.locate_setting(name)) for name in processes
+    }
     result.program_count = len(nodes)
     for name in nodes:
         _translate_process(name, _resolve_inheritance(name, nodes, ()), project, result)
     # Agents always stop in the reverse order.
     top.mark_translated("disable_env_expansion", "extends", "ordered_shutdown", "x-*")
-    top.warn_about_unused(_UNSUPPORTED_REASONS)
+    top.warn_about_unused(_UNSUPPORTED_SETTING_REASONS)
 
 
-def _read_extending_file(file: Path, result: ImportResult, visited_chain: tuple[Path, ...]) -> SettingNode:
+def _read_file_with_extends(file: Path, result: ImportResult, visited_chain: tuple[Path, ...]) -> SettingNode:
     """Return the YAML tree of a file, merged over the tree of the file that it extends."""
     root = read_yaml(result.sources.read(file))
     settings = SourceSettings(root, result)
-    if not (name := settings.take_text("extends")):
+    if not (name := settings.consume_text("extends")):
         return root
     other = make_absolute(file.parent / name)
     if other in visited_chain:
-        raise settings.locate("extends").build_error("the files extend each other in a circle; remove this")
-    result.sources.read(other, settings.locate("extends"))
+        raise settings.locate_setting("extends").build_error("the files extend each other in a circle; remove this")
+    result.sources.read(other, settings.locate_setting("extends"))
     if other.parent != file.parent:
         settings.add_warning(
             "extends", "relative paths of the other file start at this directory now; check workingDirectory"
         )
-    return merge_trees(
-        _read_extending_file(other, result, (*visited_chain, file)), root, concatenated_keys=_MERGED_LIST_KEYS
+    return merge_setting_trees(
+        _read_file_with_extends(other, result, (*visited_chain, file)), root, concatenated_keys=_MERGED_LIST_KEYS
     )
 
 
@@ -138,13 +147,13 @@ def _resolve_inheritance(name: str, nodes: Mapping[str, SettingNode], visited_ch
     base = _resolve_inheritance(link.value, nodes, (*visited_chain, name))
     inherited = base.value if isinstance(base.value, dict) else {}
     kept = {key: each for key, each in inherited.items() if key != "disabled"}
-    return merge_trees(SettingNode(kept, node.origin), node, concatenated_keys=_MERGED_LIST_KEYS)
+    return merge_setting_trees(SettingNode(kept, node.origin), node, concatenated_keys=_MERGED_LIST_KEYS)
 
 
 def _read_template_vars(settings: SourceSettings) -> dict[str, str]:
-    part = settings.take_section("vars")
-    single = [name for name in part if (node := part.take_node(name)) and isinstance(node.value, str)]
-    return {name: text for name in single if (text := part.take_text(name)) is not None}
+    part = settings.consume_section("vars")
+    single = [name for name in part if (node := part.consume_node(name)) and isinstance(node.value, str)]
+    return {name: text for name in single if (text := part.consume_text(name)) is not None}
 
 
 def _render_template(text: str, names: Mapping[str, str]) -> str:
@@ -152,7 +161,7 @@ def _render_template(text: str, names: Mapping[str, str]) -> str:
         plain = re.fullmatch(r'\s*(?:\.(\w+)|"([^"\\]*)")\s*', match[1])
         if plain and (plain[1] is None or plain[1] in names):
             return plain[2] if plain[1] is None else names[plain[1]]
-        raise NoCounterpartError("a template with more than {{.NAME}} of a known name; write its result")
+        raise UntranslatableSettingError("a template with more than {{.NAME}} of a known name; write its result")
 
     return re.sub(r'\{\{((?:"[^"]*"|[^"])*?)\}\}', replace_placeholder, text)
 
@@ -162,26 +171,32 @@ def _translate_process(name: str, node: SettingNode, project: _ProjectSettings, 
     first = SourceSettings(
         node, scratch, expand=partial(project.expand_text, None), path="" if isinstance(node.value, dict) else name
     )
-    count, own = first.take_value("replicas", quantities.parse_process_count, 1) or 1, _read_template_vars(first)
-    has_templates = not first.take_value("is_template_disabled", quantities.parse_boolean, default=False)
+    count, own = (
+        first.consume_resolved_value("replicas", quantities.parse_process_count, 1) or 1,
+        _read_template_vars(first),
+    )
+    has_templates = not first.consume_resolved_value("is_template_disabled", quantities.parse_boolean, default=False)
     written = repr(node.value)
     are_alike = count == 1 or "PC_REPLICA_NUM" not in written
     for number in range(1 if are_alike else count):
         agent = result.add_agent(name if are_alike else f"{name}-{number}", node.origin, program=name)
         agent.warnings += scratch.warnings
         automatic = {"PC_PROC_NAME": name, "PC_REPLICA_NUM": str(number)}
-        names = {**project.vars, **own, **automatic} if has_templates else None
+        names = {**project.template_variables, **own, **automatic} if has_templates else None
         settings = SourceSettings(node, agent, expand=partial(project.expand_text, names))
-        agent.variables = {**project.variables, **take_variables(settings, "environment", {})}
-        agent.variables |= {key: ImportedValue(value) for key, value in automatic.items() if key in written}
+        agent.environment_variables = {
+            **project.environment_variables,
+            **consume_environment_variables(settings, "environment", {}),
+        }
+        agent.environment_variables |= {key: ImportedValue(value) for key, value in automatic.items() if key in written}
         if are_alike and count > 1:
-            agent.set("processCount", count, settings.find_origin("replicas"))
+            agent.set_key("processCount", count, settings.find_origin("replicas"))
             settings.add_warning("replicas", "the members get no PC_REPLICA_NUM")
-        _translate_start_settings(agent, settings, project, names)
+        _translate_startup_settings(agent, settings, project, names)
         _translate_probe(agent, settings, project, names)
         _translate_lifecycle(agent, settings)
         settings.mark_translated("replicas", "vars", "is_template_disabled", "extends", "x-*")
-        settings.warn_about_unused(_UNSUPPORTED_REASONS)
+        settings.warn_about_unused(_UNSUPPORTED_SETTING_REASONS)
 
 
 def _read_command(settings: SourceSettings, project: _ProjectSettings, names: Mapping[str, str] | None) -> list[str]:
@@ -189,50 +204,55 @@ def _read_command(settings: SourceSettings, project: _ProjectSettings, names: Ma
 
     The shell expands the command's variables, since it also gets those of .env.
     """
-    if (node := settings.take_node("command")) and node.value:
-        with settings.guard_translation("command", node.origin):
-            text = as_text(node)
+    if (node := settings.consume_node("command")) and node.value:
+        with settings.catch_translation_errors("command", node.origin):
+            text = format_setting_as_text(node)
             if project.expands_variables:
                 # Within single quotes the shell would replace nothing.
                 is_quoted = re.search(r"'[^']*(?<!\$)\$\{[^']*'", text) and "'" not in re.sub("'[^']*'", "", text)
                 text = (
-                    interpolate_variables(text, project.dotenv, only_braces=True)
+                    interpolate_variables(text, project.dotenv_values, only_braces=True)
                     if is_quoted
                     else text.replace("$$", "$")
                 )
-            return convert_shell_command(text if names is None else _render_template(text, names), project.interpreter)
+            return convert_shell_command(
+                text if names is None else _render_template(text, names), project.shell_command
+            )
     return []
 
 
-def _translate_start_settings(
+def _translate_startup_settings(
     agent: ImportedAgent, settings: SourceSettings, project: _ProjectSettings, names: Mapping[str, str] | None
 ) -> None:
-    directory = resolve_path(str(project.directory), settings.take_text("working_dir") or ".")
-    agent.set("workingDirectory", directory, settings.find_origin("working_dir"))
+    directory = resolve_path(str(project.directory), settings.consume_text("working_dir") or ".")
+    agent.set_key("workingDirectory", directory, settings.find_origin("working_dir"))
     has_dotenv = (
-        not settings.take_value("is_dotenv_disabled", quantities.parse_boolean, default=False) and project.dotenv
+        not settings.consume_resolved_value("is_dotenv_disabled", quantities.parse_boolean, default=False)
+        and project.dotenv_values
     )
     files = [str(project.directory / ".env")] if has_dotenv else []
-    if own := settings.take_text("env_file"):
+    if own := settings.consume_text("env_file"):
         files.append(resolve_path(directory, own))
     if files:
-        agent.set("envFile", files, settings.find_origin("env_file"))
-    if not any((node := settings.take_node(name)) and node.value for name in ("command", "entrypoint")):
+        agent.set_key("envFile", files, settings.find_origin("env_file"))
+    if not any((node := settings.consume_node(name)) and node.value for name in ("command", "entrypoint")):
         raise agent.origin.build_error(
             f"{agent.program} has no command; add one, or name the file that this one overrides"
         )
     if words := _read_command(settings, project, names):
         set_command(agent, words, settings.find_origin("command"))
         settings.add_warning("entrypoint", "process-compose ignores it beside command")
-    elif items := settings.take_items("entrypoint"):
-        with settings.guard_translation("entrypoint", settings.locate("entrypoint")):
+    elif items := settings.consume_list("entrypoint"):
+        with settings.catch_translation_errors("entrypoint", settings.locate_setting("entrypoint")):
             set_command(agent, [settings.expand_node(item) for item in items], settings.find_origin("entrypoint"))
-    others = settings.take_section("depends_on")
+    others = settings.consume_section("depends_on")
     for other in others:
-        link = others.take_section(other)
-        condition = link.take_value("condition", partial(quantities.parse_choice, _CONDITIONS), "started")
-        agent.dependencies.append(Dependency(other, condition, "depends_on", others.locate(other)))
-        if link.take_text("condition") == "process_completed":
+        link = others.consume_section(other)
+        condition = link.consume_resolved_value(
+            "condition", partial(quantities.parse_choice, _DEPENDENCY_CONDITIONS), "started"
+        )
+        agent.dependencies.append(ImportedDependency(other, condition, "depends_on", others.locate_setting(other)))
+        if link.consume_text("condition") == "process_completed":
             link.add_warning("condition", "became completed, which holds only after the exit code 0")
 
 
@@ -240,56 +260,60 @@ def _translate_probe(
     agent: ImportedAgent, settings: SourceSettings, project: _ProjectSettings, names: Mapping[str, str] | None
 ) -> None:
     name = "readiness_probe" if "readiness_probe" in settings else "liveness_probe"
-    probe = settings.take_section(name)
-    if words := _read_command(probe.take_section("exec"), project, names) if "exec" in probe else []:
-        agent.set("probe", "exec", settings.find_origin(name))
-        agent.set("probeCommand", words, probe.find_origin("exec"))
+    probe = settings.consume_section(name)
+    if words := _read_command(probe.consume_section("exec"), project, names) if "exec" in probe else []:
+        agent.set_key("probe", "exec", settings.find_origin(name))
+        agent.set_key("probeCommand", words, probe.find_origin("exec"))
     elif "http_get" in probe:
-        with settings.guard_translation(name, settings.locate(name)):
-            _translate_http_probe(agent, probe.take_section("http_get"))
-    if agent.get("probe") != "none":
-        period = probe.take_value("period_seconds", quantities.parse_integer, 0) or 10
-        failures = probe.take_value("failure_threshold", quantities.parse_integer, 0) or 3
-        timeout = probe.take_value("timeout_seconds", quantities.parse_integer, 0) or 1
-        delay = probe.take_value("initial_delay_seconds", quantities.parse_integer, 0)
-        agent.set("probeIntervalSeconds", period, probe.find_origin("period_seconds"))
-        agent.set("probeTimeoutSeconds", timeout, probe.find_origin("timeout_seconds"))
-        agent.set("failureThreshold", failures, probe.find_origin("failure_threshold"))
-        agent.set("startupWaitSeconds", delay + period * failures, probe.find_origin("initial_delay_seconds"))
-        if probe.take_value("success_threshold", quantities.parse_integer, 1) > 1:
+        with settings.catch_translation_errors(name, settings.locate_setting(name)):
+            _translate_http_probe(agent, probe.consume_section("http_get"))
+    if agent.get_key_value("probe") != "none":
+        period = probe.consume_resolved_value("period_seconds", quantities.parse_integer, 0) or 10
+        failures = probe.consume_resolved_value("failure_threshold", quantities.parse_integer, 0) or 3
+        timeout = probe.consume_resolved_value("timeout_seconds", quantities.parse_integer, 0) or 1
+        delay = probe.consume_resolved_value("initial_delay_seconds", quantities.parse_integer, 0)
+        agent.set_key("probeIntervalSeconds", period, probe.find_origin("period_seconds"))
+        agent.set_key("probeTimeoutSeconds", timeout, probe.find_origin("timeout_seconds"))
+        agent.set_key("failureThreshold", failures, probe.find_origin("failure_threshold"))
+        agent.set_key("startupWaitSeconds", delay + period * failures, probe.find_origin("initial_delay_seconds"))
+        if probe.consume_resolved_value("success_threshold", quantities.parse_integer, 1) > 1:
             probe.add_warning("success_threshold", "one good check is enough here")
 
 
 def _translate_http_probe(agent: ImportedAgent, request: SourceSettings) -> None:
-    is_secure = request.take_value("scheme", str.lower, "http") == "https"
-    port = request.take_value("port", quantities.parse_integer, None if "port" in request else 443 if is_secure else 80)
-    host, path = request.take_text("host") or "127.0.0.1", request.take_text("path") or "/"
-    if port is None or agent.get("processCount"):
-        raise NoCounterpartError("a probe by HTTP needs a known port for each member; add `probe` and `ports`")
-    agent.set("probe", "http", request.node.origin)
-    agent.set("probePath", path if path.startswith("/") else f"/{path}", request.find_origin("path"))
-    agent.set("hostName", host, request.find_origin("host"))
-    agent.set("ports", port, request.find_origin("port"))
+    is_secure = request.consume_resolved_value("scheme", str.lower, "http") == "https"
+    port = request.consume_resolved_value(
+        "port", quantities.parse_integer, None if "port" in request else 443 if is_secure else 80
+    )
+    host, path = request.consume_text("host") or "127.0.0.1", request.consume_text("path") or "/"
+    if port is None or agent.get_key_value("processCount"):
+        raise UntranslatableSettingError("a probe by HTTP needs a known port for each member; add `probe` and `ports`")
+    agent.set_key("probe", "http", request.node.origin)
+    agent.set_key("probePath", path if path.startswith("/") else f"/{path}", request.find_origin("path"))
+    agent.set_key("hostName", host, request.find_origin("host"))
+    agent.set_key("ports", port, request.find_origin("port"))
     if is_secure:
-        agent.set("useTLS", value=True)
+        agent.set_key("useTLS", value=True)
 
 
 def _translate_lifecycle(agent: ImportedAgent, settings: SourceSettings) -> None:
-    availability, shutdown = settings.take_section("availability"), settings.take_section("shutdown")
+    availability, shutdown = settings.consume_section("availability"), settings.consume_section("shutdown")
     availability.translate_to_key("restart", "restart", partial(quantities.parse_choice, _RESTART_TYPES), "temporary")
-    delay = availability.take_value("backoff_seconds", quantities.parse_number, 1.0)
-    if agent.get("restart") != "temporary":
+    delay = availability.consume_resolved_value("backoff_seconds", quantities.parse_number, 1.0)
+    if agent.get_key_value("restart") != "temporary":
         agent.set_backoff(max(delay, 1), availability.find_origin("backoff_seconds"))
-    if availability.take_text("restart") == "exit_on_failure":
+    if availability.consume_text("restart") == "exit_on_failure":
         availability.add_warning("restart", "a failure of this program does not stop the cluster")
     shutdown.translate_to_key("signal", "stopSignal", quantities.parse_signal_name)
     shutdown.translate_to_key("timeout_seconds", "maxShutdownTimeSeconds", quantities.parse_integer, 10)
-    timing = settings.take_section("schedule")
+    timing = settings.consume_section("schedule")
     if "schedule" in settings:
-        by_clock = timing.take_value("cron", from_cron, "")
-        by_interval = timing.take_value("interval", lambda text: from_interval(quantities.parse_duration_s(text)), "")
-        agent.make_job(by_clock or by_interval or "manual", settings.locate("schedule"))
+        by_clock = timing.consume_resolved_value("cron", convert_cron_to_schedule, "")
+        by_interval = timing.consume_resolved_value(
+            "interval", lambda text: convert_interval_to_schedule(quantities.parse_duration_s(text)), ""
+        )
+        agent.convert_to_scheduled_job(by_clock or by_interval or "manual", settings.locate_setting("schedule"))
         timing.translate_to_key("timezone", "timeZone", str)
     for name in ("disabled", "is_disabled", "is_foreground"):
-        if settings.take_value(name, quantities.parse_boolean, default=False):
-            agent.keep_stopped(settings.locate(name), name)
+        if settings.consume_resolved_value(name, quantities.parse_boolean, default=False):
+            agent.disable_autostart(settings.locate_setting(name), name)

@@ -7,25 +7,25 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from quaestor_actors.importing.agents import Dependency, ImportedValue, ImportResult
+from quaestor_actors.importing.agents import ImportedDependency, ImportedValue, ImportResult
 from quaestor_actors.importing.commands import convert_shell_command, set_command
 from quaestor_actors.importing.references import PORT_PLACEHOLDER
-from quaestor_actors.importing.source import Origin, SourceFile
+from quaestor_actors.importing.source import SourceFile, SourceLine
 from quaestor_actors.importing.variables import read_dotenv
 
 PROCESS_LINE_PATTERN: Final = re.compile(r"\s*([\w.-]+)\s*:\s*(\S.*)")
 
 _FIRST_PORT: Final = 5000
-_PORT_STEP: Final = 100
-_STOP_SECONDS: Final = 30
+_PORT_INCREMENT: Final = 100
+_SHUTDOWN_TIMEOUT_S: Final = 30
 _RELEASE_PROCESS: Final = "release"
 """The name of the process that Heroku runs once, before the others."""
-_MANUAL_PROCESSES: Final = frozenset({"console", "rake"})
+_MANUALLY_STARTED_PROCESSES: Final = frozenset({"console", "rake"})
 
 
 def translate(files: Sequence[Path], result: ImportResult) -> None:
     """Translate the processes in Procfiles to agents, and add them to `result`."""
-    processes: dict[str, tuple[str, Origin]] = {}
+    processes: dict[str, tuple[str, SourceLine]] = {}
     for file in files:
         for name, command, origin in _parse_processes(result.sources.read(file)):
             if name in processes:
@@ -38,31 +38,33 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
     by_port = sorted(processes, key=lambda name: (name != "web", name == _RELEASE_PROCESS))
     for name, (command, origin) in processes.items():
         agent = result.add_agent(name, origin)
-        agent.set("workingDirectory", str(origin.file.parent))
+        agent.set_key("workingDirectory", str(origin.file.parent))
         if variables:
-            agent.set("envFile", str(env_file))
+            agent.set_key("envFile", str(env_file))
         if name == "web" or re.search(r"\$\{?PORT\b", command):
-            agent.set("ports", first_port + by_port.index(name) * _PORT_STEP)
-            agent.variables["PORT"] = ImportedValue(PORT_PLACEHOLDER)
+            agent.set_key("ports", first_port + by_port.index(name) * _PORT_INCREMENT)
+            agent.environment_variables["PORT"] = ImportedValue(PORT_PLACEHOLDER)
         set_command(agent, convert_shell_command(command), origin)
-        agent.set("restart", "temporary" if name == _RELEASE_PROCESS else "permanent")
-        agent.set("maxShutdownTimeSeconds", _STOP_SECONDS)
+        agent.set_key("restart", "temporary" if name == _RELEASE_PROCESS else "permanent")
+        agent.set_key("maxShutdownTimeSeconds", _SHUTDOWN_TIMEOUT_S)
         if name != _RELEASE_PROCESS and _RELEASE_PROCESS in processes:
-            agent.dependencies.append(Dependency(_RELEASE_PROCESS, "completed", _RELEASE_PROCESS, origin))
-        if name in _MANUAL_PROCESSES:
-            agent.keep_stopped(origin, name)
-    result.differences += [
+            agent.dependencies.append(ImportedDependency(_RELEASE_PROCESS, "completed", _RELEASE_PROCESS, origin))
+        if name in _MANUALLY_STARTED_PROCESSES:
+            agent.disable_autostart(origin, name)
+    result.behaviour_differences += [
         "A process that ends is restarted, as on Heroku; foreman and honcho would end all others.",
         "PORT is set for `web`, and for commands that name $PORT.",
     ]
 
 
-def _parse_processes(source: SourceFile) -> list[tuple[str, str, Origin]]:
-    source.keep_comments(match.span(1) for match in re.finditer(r"(?m)^[ \t]*(#.*)", source.text))
+def _parse_processes(source: SourceFile) -> list[tuple[str, str, SourceLine]]:
+    source.record_comments(match.span(1) for match in re.finditer(r"(?m)^[ \t]*(#.*)", source.text))
     processes = []
     for number, line in enumerate(source.text.split("\n"), 1):
         if process := PROCESS_LINE_PATTERN.fullmatch(line):
-            processes.append((process[1], process[2], Origin(source.file, number)))
+            processes.append((process[1], process[2], SourceLine(source.file, number)))
         elif line.strip() and not line.lstrip().startswith("#"):
-            raise Origin(source.file, number).build_error("expected NAME: COMMAND on one line; begin a comment with #")
+            raise SourceLine(source.file, number).build_error(
+                "expected NAME: COMMAND on one line; begin a comment with #"
+            )
     return processes

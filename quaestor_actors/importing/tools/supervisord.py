@@ -13,12 +13,12 @@ from pathlib import Path
 from typing import Final
 
 from quaestor_actors.importing import quantities
-from quaestor_actors.importing.agents import Dependency, ImportedAgent, ImportedValue, ImportResult
+from quaestor_actors.importing.agents import ImportedAgent, ImportedDependency, ImportedValue, ImportResult
 from quaestor_actors.importing.commands import set_command, split_command
 from quaestor_actors.importing.formats.ini_file import read_ini
 from quaestor_actors.importing.references import find_sole_variable, make_variable_placeholder, resolve_path
-from quaestor_actors.importing.settings import LOGS_REASON, SettingNode, SourceSettings
-from quaestor_actors.importing.source import Origin
+from quaestor_actors.importing.settings import LOG_SETTING_IGNORED_REASON, SettingNode, SourceSettings
+from quaestor_actors.importing.source import SourceLine
 
 _DEFAULT_PRIORITY: Final = 999
 _MAX_DEPENDENCY_PAIRS: Final = 2500
@@ -28,19 +28,19 @@ Each program of one priority waits for each program of the previous one. More pa
 """
 
 _UNSUPPORTED_PROGRAM_SETTINGS: Final = {
-    "stdout_logfile* stderr_logfile* redirect_stderr": LOGS_REASON,
+    "stdout_logfile* stderr_logfile* redirect_stderr": LOG_SETTING_IGNORED_REASON,
     "stdout_syslog stderr_syslog": "quaestor sends no output to syslog; `quaestor logs` shows it",
     "*_capture_maxbytes *_events_enabled serverurl": "programs cannot talk to supervisord here; see `notify` and `api`",
     "startretries": "a program that fails at its start is tried again with a growing backoff; `intensity` sets a limit",
 }
-_DAEMON_ONLY_REASON: Final = "concerns supervisord itself; `quaestor cluster --detach` runs in the background"
+_DAEMON_SETTING_WARNING: Final = "concerns supervisord itself; `quaestor cluster --detach` runs in the background"
 _UNSUPPORTED_DAEMON_SETTINGS: Final = {
-    "nodaemon silent pidfile identifier": _DAEMON_ONLY_REASON,
+    "nodaemon silent pidfile identifier": _DAEMON_SETTING_WARNING,
     "log* childlogdir nocleanup strip_ansi": "quaestor keeps its own logs; QUAESTOR_LOG_DIR names the log directory",
     "user": "start the cluster as this user",
     "minfds minprocs": "raise the limit for the cluster, or give an agent `rlimits`",
 }
-_UNKNOWN_SETTING_REASON: Final = "supervisord has no such setting, and ignores it"
+_UNKNOWN_SETTING_WARNING: Final = "supervisord has no such setting, and ignores it"
 _UNSUPPORTED_SECTIONS: Final = {
     "unix_http_server": "the commands of quaestor need no setting",
     "supervisorctl": "the commands of quaestor need no setting",
@@ -50,7 +50,7 @@ _UNSUPPORTED_SECTIONS: Final = {
     "eventlistener": "not imported: it needs the events of supervisord; `notify` of clusterConfig tells of incidents",
     "fcgi-program": "not imported: quaestor opens no socket for a program; start it with spawn-fcgi -n",
 }
-_DIFFERENCES: Final = (
+_BEHAVIOUR_DIFFERENCES: Final = (
     "The stop signal goes to the whole process group of a program, as with stopasgroup=true.",
     "A program that keeps failing is never FATAL: it is tried again, with a backoff of up to 30 s.",
     "Programs get no SUPERVISOR_* variables.",
@@ -70,11 +70,11 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
     """Translate the programs in supervisord's configuration files to agents, and add them to `result`."""
     sections = _read_sections(files, result)
     shared = sections.pop("DEFAULT", None)
-    daemon = _read_daemon_section(
-        sections.pop("supervisord", SettingNode(None, Origin(files[0]))), files[0].parent, result
+    daemon = _read_supervisord_section(
+        sections.pop("supervisord", SettingNode(None, SourceLine(files[0]))), files[0].parent, result
     )
-    groups = _read_groups(sections, result)
-    tiers: dict[tuple[int, int], list[tuple[ImportedAgent, Origin]]] = {}
+    groups = _read_program_groups(sections, result)
+    tiers: dict[tuple[int, int], list[tuple[ImportedAgent, SourceLine]]] = {}
     for title, section in sections.items():
         kind, _, name = title.partition(":")
         result.program_count += kind in {"program", "fcgi-program", "eventlistener"}
@@ -89,9 +89,9 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
                 section.origin, f"[{title}]", _UNSUPPORTED_SECTIONS.get(kind, "supervisord ignores such a section")
             )
     _add_priority_dependencies([tiers[tier] for tier in sorted(tiers)])
-    result.differences += _DIFFERENCES
+    result.behaviour_differences += _BEHAVIOUR_DIFFERENCES
     if any(agent.dependencies for agent in result.agents):
-        result.differences.append(
+        result.behaviour_differences.append(
             "`priority` became `dependsOn`: a program that cannot start holds back the later ones."
         )
 
@@ -109,13 +109,13 @@ def _read_sections(files: Sequence[Path], result: ImportResult) -> dict[str, Set
         parts = [read_ini(result.sources.read(file))]
         if include := parts[0].pop("include", None):
             settings = SourceSettings(include, result, expand=partial(_expand_placeholders, {}))
-            for pattern in settings.take_value("files", str, "").split():
+            for pattern in settings.consume_resolved_value("files", str, "").split():
                 names = sorted(glob.glob(resolve_path(glob.escape(str(file.parent)), pattern)))  # noqa: PTH207 - absolute
                 if not names:
                     settings.add_warning("files", f"no file matches {pattern} on this machine")
                 others = [Path(name) for name in names if Path(name) != file and not Path(name).is_dir()]
-                parts += [read_ini(result.sources.read(other, settings.locate("files"))) for other in others]
-            settings.warn_about_unused({}, _UNKNOWN_SETTING_REASON)
+                parts += [read_ini(result.sources.read(other, settings.locate_setting("files"))) for other in others]
+            settings.warn_about_unused({}, _UNKNOWN_SETTING_WARNING)
         for title, section in (item for part in parts for item in part.items()):
             if title == "include":
                 result.add_warning(section.origin, "[include]", "supervisord ignores it in an included file")
@@ -124,7 +124,7 @@ def _read_sections(files: Sequence[Path], result: ImportResult) -> dict[str, Set
     return sections
 
 
-def _expand_placeholders(names: Mapping[str, object], text: str, origin: Origin) -> str:
+def _expand_placeholders(names: Mapping[str, object], text: str, origin: SourceLine) -> str:
     """Return a text with each `%(name)s` replaced by its value."""
 
     def replace_placeholder(match: re.Match[str]) -> str:
@@ -160,8 +160,8 @@ def _parse_environment(text: str) -> dict[str, str]:
     return {name: value.strip("'\"") for name, value in zip(names, values, strict=True)}
 
 
-def _read_variables(settings: SourceSettings) -> dict[str, ImportedValue]:
-    pairs = settings.take_parsed("environment", _parse_environment) or {}
+def _read_environment_variables(settings: SourceSettings) -> dict[str, ImportedValue]:
+    pairs = settings.consume_and_parse("environment", _parse_environment) or {}
     return {name: ImportedValue(value, settings.find_origin("environment")) for name, value in pairs.items()}
 
 
@@ -169,22 +169,24 @@ def _to_env_placeholders(variables: Mapping[str, ImportedValue]) -> dict[str, ob
     return {f"ENV_{name}": entry.value for name, entry in variables.items()}
 
 
-def _read_daemon_section(node: SettingNode, directory: Path, result: ImportResult) -> _SupervisordDefaults:
+def _read_supervisord_section(node: SettingNode, directory: Path, result: ImportResult) -> _SupervisordDefaults:
     settings = SourceSettings(node, result, expand=partial(_expand_placeholders, {}))
-    daemon = _SupervisordDefaults(str(directory), variables=_read_variables(settings))
-    if settings.take_value("nodaemon", quantities.parse_boolean, default=False):
+    daemon = _SupervisordDefaults(str(directory), variables=_read_environment_variables(settings))
+    if settings.consume_resolved_value("nodaemon", quantities.parse_boolean, default=False):
         for name in ("directory", "umask"):
             settings.add_warning(name, "supervisord ignores it with nodaemon=true")
     else:
-        daemon.directory = resolve_path(str(directory), settings.take_text("directory") or ".")
-        if mask := settings.take_value("umask", quantities.parse_umask, ""):
+        daemon.directory = resolve_path(str(directory), settings.consume_text("directory") or ".")
+        if mask := settings.consume_resolved_value("umask", quantities.parse_umask, ""):
             daemon.umask = ImportedValue(mask, settings.find_origin("umask"))
-    settings.add_warning("nodaemon", _DAEMON_ONLY_REASON)
-    settings.warn_about_unused(_UNSUPPORTED_DAEMON_SETTINGS, _UNKNOWN_SETTING_REASON)
+    settings.add_warning("nodaemon", _DAEMON_SETTING_WARNING)
+    settings.warn_about_unused(_UNSUPPORTED_DAEMON_SETTINGS, _UNKNOWN_SETTING_WARNING)
     return daemon
 
 
-def _read_groups(sections: Mapping[str, SettingNode], result: ImportResult) -> dict[str, tuple[str, int | None]]:
+def _read_program_groups(
+    sections: Mapping[str, SettingNode], result: ImportResult
+) -> dict[str, tuple[str, int | None]]:
     """Return the name and priority of each program's supervisord group, by program name."""
     groups: dict[str, tuple[str, int | None]] = {}
     for title, section in sections.items():
@@ -192,19 +194,19 @@ def _read_groups(sections: Mapping[str, SettingNode], result: ImportResult) -> d
             settings = SourceSettings(section, result, expand=partial(_expand_placeholders, {}))
             group = (
                 title.partition(":")[2].strip(),
-                settings.take_value("priority", quantities.parse_integer, _DEFAULT_PRIORITY),
+                settings.consume_resolved_value("priority", quantities.parse_integer, _DEFAULT_PRIORITY),
             )
-            groups |= {name.strip(): group for name in settings.take_value("programs", str, "").split(",")}
+            groups |= {name.strip(): group for name in settings.consume_resolved_value("programs", str, "").split(",")}
             result.add_warning(
                 section.origin, f"[{title}]", "there are no groups; commands take several agents by their names"
             )
-            settings.warn_about_unused({}, _UNKNOWN_SETTING_REASON)
+            settings.warn_about_unused({}, _UNKNOWN_SETTING_WARNING)
     return groups
 
 
 def _translate_program(
     name: str, group: str, node: SettingNode, daemon: _SupervisordDefaults, result: ImportResult
-) -> list[tuple[ImportedAgent, int, Origin]]:
+) -> list[tuple[ImportedAgent, int, SourceLine]]:
     """Translate a `[program:x]` section to agents, and add them to `result`.
 
     Return each agent with its priority and the line that sets the priority.
@@ -213,17 +215,17 @@ def _translate_program(
     scratch = ImportedAgent(name, node.origin)
     first = SourceSettings(node, scratch, expand=partial(_expand_placeholders, names))
     count, start = (
-        first.take_value("numprocs", quantities.parse_process_count, 1),
-        first.take_value("numprocs_start", quantities.parse_integer, 0),
+        first.consume_resolved_value("numprocs", quantities.parse_process_count, 1),
+        first.consume_resolved_value("numprocs_start", quantities.parse_integer, 0),
     )
     if "command" not in first:
         raise node.origin.build_error(f"[program:{name}] has no command; add command=")
-    texts = [str(each.value) for key in ("command", "environment", "directory") if (each := first.take_node(key))]
+    texts = [str(each.value) for key in ("command", "environment", "directory") if (each := first.consume_node(key))]
     are_alike = count <= 1 or not any("%(process_num)" in text for text in texts)
     agents = []
     for number in range(start, start + (1 if are_alike else count)):
         own = {**names, "process_num": number, "numprocs": count}
-        title = SourceSettings(node, scratch, expand=partial(_expand_placeholders, own)).take_value(
+        title = SourceSettings(node, scratch, expand=partial(_expand_placeholders, own)).consume_resolved_value(
             "process_name", str, name
         )
         if are_alike:
@@ -233,44 +235,44 @@ def _translate_program(
         agent = result.add_agent(title, node.origin, program=f"{name}:{number}")
         agent.warnings += scratch.warnings
         settings = SourceSettings(node, agent, expand=partial(_expand_placeholders, own))
-        agent.variables = daemon.variables | _read_variables(settings)
-        own.update(_to_env_placeholders(agent.variables))
+        agent.environment_variables = daemon.variables | _read_environment_variables(settings)
+        own.update(_to_env_placeholders(agent.environment_variables))
         if are_alike and count != 1:
-            agent.set("processCount", count, settings.find_origin("numprocs"))
-        _translate_start_settings(agent, settings, daemon)
+            agent.set_key("processCount", count, settings.find_origin("numprocs"))
+        _translate_startup_settings(agent, settings, daemon)
         _translate_lifecycle(agent, settings)
         _translate_log_settings(settings)
         agents.append(
             (
                 agent,
-                settings.take_value("priority", quantities.parse_integer, _DEFAULT_PRIORITY),
-                settings.locate("priority"),
+                settings.consume_resolved_value("priority", quantities.parse_integer, _DEFAULT_PRIORITY),
+                settings.locate_setting("priority"),
             )
         )
         settings.mark_translated("numprocs", "numprocs_start", "process_name")
-        settings.warn_about_unused(_UNSUPPORTED_PROGRAM_SETTINGS, _UNKNOWN_SETTING_REASON)
+        settings.warn_about_unused(_UNSUPPORTED_PROGRAM_SETTINGS, _UNKNOWN_SETTING_WARNING)
     return agents
 
 
-def _translate_start_settings(agent: ImportedAgent, settings: SourceSettings, daemon: _SupervisordDefaults) -> None:
-    directory = resolve_path(daemon.directory, settings.take_text("directory") or ".")
-    agent.set("workingDirectory", directory, settings.find_origin("directory"))
-    words = settings.take_parsed("command", split_command)
+def _translate_startup_settings(agent: ImportedAgent, settings: SourceSettings, daemon: _SupervisordDefaults) -> None:
+    directory = resolve_path(daemon.directory, settings.consume_text("directory") or ".")
+    agent.set_key("workingDirectory", directory, settings.find_origin("directory"))
+    words = settings.consume_and_parse("command", split_command)
     if words == []:
-        raise settings.locate("command").build_error("command is empty; name the program")
+        raise settings.locate_setting("command").build_error("command is empty; name the program")
     if words:
         set_command(agent, words, settings.find_origin("command"))
         if any(map(find_sole_variable, words)):
             settings.add_warning(
                 "command", "the value of a variable stays one argument, even if it has spaces or is empty"
             )
-    if user := settings.take_text("user"):
-        agent.set("user", user, settings.find_origin("user"))
+    if user := settings.consume_text("user"):
+        agent.set_key("user", user, settings.find_origin("user"))
     if daemon.umask:
-        agent.keys["umask"] = daemon.umask
+        agent.config_keys["umask"] = daemon.umask
     settings.translate_to_key("umask", "umask", quantities.parse_umask)
-    if not settings.take_value("autostart", quantities.parse_boolean, default=True):
-        agent.keep_stopped(settings.locate("autostart"), "autostart")
+    if not settings.consume_resolved_value("autostart", quantities.parse_boolean, default=True):
+        agent.disable_autostart(settings.locate_setting("autostart"), "autostart")
 
 
 def _parse_autorestart(text: str) -> str:
@@ -287,18 +289,18 @@ def _translate_lifecycle(agent: ImportedAgent, settings: SourceSettings) -> None
     settings.translate_to_key("startsecs", "stableSeconds", quantities.parse_integer, 1)
     settings.translate_to_key("stopsignal", "stopSignal", quantities.parse_signal_name)
     settings.translate_to_key("stopwaitsecs", "maxShutdownTimeSeconds", quantities.parse_integer, 10)
-    if settings.take_value("exitcodes", str, "0") != "0" and agent.get("restart") == "transient":
+    if settings.consume_resolved_value("exitcodes", str, "0") != "0" and agent.get_key_value("restart") == "transient":
         settings.add_warning("exitcodes", "only 0 is a normal end here; after any other code the program restarts")
     for name in ("stopasgroup", "killasgroup"):
-        if not settings.take_value(name, quantities.parse_boolean, default=True):
+        if not settings.consume_resolved_value(name, quantities.parse_boolean, default=True):
             settings.add_warning(name, "signals always go to the whole process group")
 
 
 def _translate_log_settings(settings: SourceSettings) -> None:
-    if settings.take_value("redirect_stderr", quantities.parse_boolean, default=True) is False:
-        settings.add_warning("redirect_stderr", LOGS_REASON)
-    target = settings.take_node("stdout_logfile")
-    settings.add_warning("stdout_logfile", LOGS_REASON)
+    if settings.consume_resolved_value("redirect_stderr", quantities.parse_boolean, default=True) is False:
+        settings.add_warning("redirect_stderr", LOG_SETTING_IGNORED_REASON)
+    target = settings.consume_node("stdout_logfile")
+    settings.add_warning("stdout_logfile", LOG_SETTING_IGNORED_REASON)
     # For a device supervisord demands a size of 0, with which a file would fill the disk.
     if target is None or not re.match(r"/dev/|/proc/|none$|syslog$", str(target.value), re.IGNORECASE):
         settings.translate_to_key(
@@ -307,7 +309,7 @@ def _translate_log_settings(settings: SourceSettings) -> None:
         settings.translate_to_key("stdout_logfile_backups", "logFiles", quantities.parse_integer, 10)
 
 
-def _add_priority_dependencies(tiers: list[list[tuple[ImportedAgent, Origin]]]) -> None:
+def _add_priority_dependencies(tiers: list[list[tuple[ImportedAgent, SourceLine]]]) -> None:
     """Make the programs of each priority start after those of the previous priority, and stop before them."""
     before: list[ImportedAgent] = []
     for tier in tiers:
@@ -317,12 +319,16 @@ def _add_priority_dependencies(tiers: list[list[tuple[ImportedAgent, Origin]]]) 
                     origin, "priority", "too many programs would wait for each other; add `dependsOn` by hand"
                 )
             else:
-                agent.dependencies += [Dependency(other.program, "started", "priority", origin) for other in before]
+                agent.dependencies += [
+                    ImportedDependency(other.program, "started", "priority", origin) for other in before
+                ]
             if tier is not tiers[-1] and _may_exit_immediately(agent):
                 agent.add_warning(
                     origin, "priority", "the program may end at once, so none waits for it; `dependsOn` can"
                 )
-        lasting = [agent for agent, _ in tier if agent.get("processCount") != 0 and not _may_exit_immediately(agent)]
+        lasting = [
+            agent for agent, _ in tier if agent.get_key_value("processCount") != 0 and not _may_exit_immediately(agent)
+        ]
         before = lasting or before
 
 
@@ -331,4 +337,7 @@ def _may_exit_immediately(agent: ImportedAgent) -> bool:
 
     The dependency condition `started` holds only while the program has a process.
     """
-    return agent.get("restart") == "temporary" or (agent.get("restart"), agent.get("stableSeconds")) == ("transient", 0)
+    return agent.get_key_value("restart") == "temporary" or (
+        agent.get_key_value("restart"),
+        agent.get_key_value("stableSeconds"),
+    ) == ("transient", 0)

@@ -12,13 +12,13 @@ from typing import Final
 
 from quaestor_actors.config.keys.value_rules import RLIMIT_NAMES
 from quaestor_actors.importing import quantities
-from quaestor_actors.importing.agents import Dependency, ImportedAgent, ImportedValue, ImportResult
+from quaestor_actors.importing.agents import ImportedAgent, ImportedDependency, ImportedValue, ImportResult
 from quaestor_actors.importing.commands import set_command
 from quaestor_actors.importing.formats.unit_file import split_raw_words, unquote_word
-from quaestor_actors.importing.references import NoCounterpartError
-from quaestor_actors.importing.schedules import from_calendar, from_interval
-from quaestor_actors.importing.settings import LOGS_REASON, SettingNode, SourceSettings
-from quaestor_actors.importing.source import Origin
+from quaestor_actors.importing.references import UntranslatableSettingError
+from quaestor_actors.importing.schedules import convert_interval_to_schedule, convert_on_calendar_to_schedule
+from quaestor_actors.importing.settings import LOG_SETTING_IGNORED_REASON, SettingNode, SourceSettings
+from quaestor_actors.importing.source import SourceLine
 from quaestor_actors.importing.tools.systemd_units import SystemdUnit, find_timer_service, read_units
 from quaestor_actors.importing.variables import read_dotenv
 
@@ -36,16 +36,16 @@ Our configuration keys accept no larger value.
 """
 _VARIABLE_PATTERN: Final = re.compile(r"(\$\$|\$\{[A-Za-z_]\w*\})", re.ASCII)
 
-_FOREIGN_UNIT_REASON: Final = "agents wait only for agents; give the cluster's own unit this setting"
+_EXTERNAL_DEPENDENCY_WARNING: Final = "agents wait only for agents; give the cluster's own unit this setting"
 _UNSUPPORTED_SERVICE_TYPES: Final = {
     "forking": "a member must stay in the foreground; take away the option with which the program detaches",
     "notify": "quaestor does not hear sd_notify, so the member serves at once; give it a `probe`",
     "notify-reload": "quaestor does not hear sd_notify, so the member serves at once; give it a `probe`",
     "dbus": "quaestor does not watch D-Bus, so the member serves at once; give it a `probe`",
 }
-_UNSUPPORTED_REASONS: Final = {
+_UNSUPPORTED_SETTING_REASONS: Final = {
     "Documentation": "agents have names only",
-    "Standard* Syslog* Log[LRNEF]*": LOGS_REASON,
+    "Standard* Syslog* Log[LRNEF]*": LOG_SETTING_IGNORED_REASON,
     "ExecReload": "members are not reloaded; `quaestor restart` replaces them",
     "ExecStop* ExecStartPost ExecCondition": "no command runs after the start or at the stop; the member gets a signal",
     "Protect* Private* Restrict* NoNew* System[C]* Capab* Ambient* Read[OW]* Inaccessible* Lock* MemoryDeny* Device* "
@@ -59,7 +59,7 @@ _UNSUPPORTED_REASONS: Final = {
     "*ExitStatus": "only 0 is a normal end here",
     "Nice IOSched* CPUSched* OOM* CPUAffinity": "put nice, ionice, chrt, choom or taskset before the command",
     "Condition* Assert*": "an agent starts without conditions",
-    "BindsTo PartOf Conflicts Requisite RequiresMountsFor": _FOREIGN_UNIT_REASON,
+    "BindsTo PartOf Conflicts Requisite RequiresMountsFor": _EXTERNAL_DEPENDENCY_WARNING,
     "OnFailure": "`notify` of clusterConfig tells of failures",
     "TimeoutStartSec": "a member without a `probe` serves as soon as it runs",
     "Randomized* Accuracy*": "a job runs at the minute of its schedule",
@@ -81,20 +81,22 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
                 "timer": "not imported: its service is missing, or has another timer",
             }
             reason = reasons.get(unit.name.rpartition(".")[2], "not imported: only services and timers become agents")
-            result.add_warning(Origin(unit.file), "", reason)
+            result.add_warning(SourceLine(unit.file), "", reason)
     result.program_count = len(services)
     agents = {name: _translate_service(unit, timers.get(name), result) for name, unit in services.items()}
     oneshots = {name for name, unit in services.items() if any(unit.iter_values("Service", "Type", "oneshot"))}
     for name, unit in services.items():
         _translate_dependencies(agents[name], unit, agents, oneshots)
-    result.differences.append("Members inherit the variables of the launcher; systemd gives a service only a few.")
+    result.behaviour_differences.append(
+        "Members inherit the variables of the launcher; systemd gives a service only a few."
+    )
 
 
 def _translate_service(unit: SystemdUnit, timer: SystemdUnit | None, result: ImportResult) -> ImportedAgent:
     first = min(
         (section.origin for section in unit.sections.values() if section.origin.file == unit.file), default=None
     )
-    agent = result.add_agent(unit.stem.replace("@", "-"), first or Origin(unit.file), program=unit.name)
+    agent = result.add_agent(unit.stem.replace("@", "-"), first or SourceLine(unit.file), program=unit.name)
     unit_settings, service = (
         SourceSettings(unit.get_section(name), agent, expand=unit.expand_specifiers) for name in ("Unit", "Service")
     )
@@ -102,7 +104,7 @@ def _translate_service(unit: SystemdUnit, timer: SystemdUnit | None, result: Imp
         agent.add_warning(
             service.node.origin, "ExecStart", "the unit has none; add executablePath, or remove the agent"
         )
-    kind = service.take_value("Type", str, "simple")
+    kind = service.consume_resolved_value("Type", str, "simple")
     if kind in _UNSUPPORTED_SERVICE_TYPES:
         service.add_warning("Type", _UNSUPPORTED_SERVICE_TYPES[kind])
     _translate_environment(agent, service, unit, result)
@@ -111,22 +113,24 @@ def _translate_service(unit: SystemdUnit, timer: SystemdUnit | None, result: Imp
     _translate_lifecycle(agent, service, unit_settings)
     if timer:
         _translate_timer(agent, service, timer, is_oneshot=kind == "oneshot")
-    elif kind == "oneshot" and "Install" not in unit.sections and agent.get("restart") == "temporary":
+    elif kind == "oneshot" and "Install" not in unit.sections and agent.get_key_value("restart") == "temporary":
         agent.add_warning(
-            service.locate("Type"), "Type", "runs once at each start of the cluster; with schedule: manual by hand"
+            service.locate_setting("Type"),
+            "Type",
+            "runs once at each start of the cluster; with schedule: manual by hand",
         )
-    _keep_description(agent, unit_settings, result)
+    _keep_description_as_comment(agent, unit_settings, result)
     unit_settings.mark_translated(*_DEPENDENCY_SETTINGS)
     service.mark_translated("RemainAfterExit")
     for settings in (unit_settings, service):
-        settings.warn_about_unused(_UNSUPPORTED_REASONS)
+        settings.warn_about_unused(_UNSUPPORTED_SETTING_REASONS)
     _warn_about_other_sections(agent, unit, ("Unit", "Service"))
     return agent
 
 
-def _keep_description(agent: ImportedAgent, unit_settings: SourceSettings, result: ImportResult) -> None:
+def _keep_description_as_comment(agent: ImportedAgent, unit_settings: SourceSettings, result: ImportResult) -> None:
     """Keep a unit's Description= as a comment in the generated configuration."""
-    if node := unit_settings.take_node("Description"):
+    if node := unit_settings.consume_node("Description"):
         comments = result.sources.files[agent.origin.file].comments.setdefault(agent.origin.line, [])
         if node.value not in comments:
             comments.append(str(node.value))
@@ -145,31 +149,31 @@ def _warn_about_other_sections(agent: ImportedAgent, unit: SystemdUnit, known_se
 def _translate_environment(
     agent: ImportedAgent, service: SourceSettings, unit: SystemdUnit, result: ImportResult
 ) -> None:
-    user = service.take_text("User")
+    user = service.consume_text("User")
     if user:
-        agent.set("user", user, service.find_origin("User"))
-    directory = (service.take_text("WorkingDirectory") or ("~" if unit.is_user_unit else "/")).removeprefix("-")
+        agent.set_key("user", user, service.find_origin("User"))
+    directory = (service.consume_text("WorkingDirectory") or ("~" if unit.is_user_unit else "/")).removeprefix("-")
     if directory == "~":
         directory = os.path.expanduser(f"~{user or ('' if unit.is_user_unit else 'root')}")  # noqa: PTH111 - never raises
-    agent.set("workingDirectory", directory, service.find_origin("WorkingDirectory"))
+    agent.set_key("workingDirectory", directory, service.find_origin("WorkingDirectory"))
     service.translate_to_key("UMask", "umask", quantities.parse_umask)
-    for item in service.take_items("Environment"):
-        with service.guard_translation("Environment", item.origin):
+    for item in service.consume_list("Environment"):
+        with service.catch_translation_errors("Environment", item.origin):
             for word in split_raw_words(str(item.value)):
                 name, is_assignment, value = unit.expand_specifiers(unquote_word(word)).partition("=")
                 if is_assignment:
-                    agent.variables[name] = ImportedValue(value, item.origin)
+                    agent.environment_variables[name] = ImportedValue(value, item.origin)
                 else:
                     agent.add_warning(
                         item.origin, "Environment", "systemd ignores a word without =; quote the whole pair"
                     )
     files = [
         file
-        for item in service.take_items("EnvironmentFile")
+        for item in service.consume_list("EnvironmentFile")
         if (file := _translate_env_file(agent, service, item, result))
     ]
     if files:
-        agent.set("envFile", files, service.find_origin("EnvironmentFile"))
+        agent.set_key("envFile", files, service.find_origin("EnvironmentFile"))
 
 
 def _translate_env_file(
@@ -179,18 +183,18 @@ def _translate_env_file(
 
     In systemd the file wins over Environment=, so the variables that it sets are removed from the agent.
     """
-    with service.guard_translation("EnvironmentFile", item.origin):
+    with service.catch_translation_errors("EnvironmentFile", item.origin):
         text = service.expand_node(item)
         file = text.removeprefix("-")
         if text != file and not os.path.exists(file):  # noqa: PTH110 - Path's raises in a closed directory
-            raise NoCounterpartError("is optional, and missing on this machine; add `envFile` when it exists")
-        if agent.variables and not os.access(file, os.R_OK):
+            raise UntranslatableSettingError("is optional, and missing on this machine; add `envFile` when it exists")
+        if agent.environment_variables and not os.access(file, os.R_OK):
             agent.add_warning(
                 item.origin, "EnvironmentFile", "environmentVariables wins over it here; remove names that both have"
             )
-        elif agent.variables:
-            for name in read_dotenv(result.sources, Path(file)).keys() & agent.variables.keys():
-                del agent.variables[name]
+        elif agent.environment_variables:
+            for name in read_dotenv(result.sources, Path(file)).keys() & agent.environment_variables.keys():
+                del agent.environment_variables[name]
         return file
     return None
 
@@ -203,18 +207,20 @@ def _translate_command(agent: ImportedAgent, service: SourceSettings, unit: Syst
     commands: list[tuple[str, list[str]]] = []
     for name in ("ExecStartPre", "ExecStart"):
         before = len(commands)
-        for item in service.take_items(name):
-            with service.guard_translation(name, item.origin):
+        for item in service.consume_list(name):
+            with service.catch_translation_errors(name, item.origin):
                 for words in _split_commands(split_raw_words(str(item.value))):
-                    commands.append(_split_prefixes([unit.expand_specifiers(unquote_word(word)) for word in words]))
-                    if set(commands[-1][0]) & set("+!") and agent.get("user"):
+                    commands.append(
+                        _split_exec_prefixes([unit.expand_specifiers(unquote_word(word)) for word in words])
+                    )
+                    if set(commands[-1][0]) & set("+!") and agent.get_key_value("user"):
                         agent.add_warning(item.origin, name, "runs as the agent's user, not as root")
     if len(commands) == before:
         return
     origin = service.find_origin("ExecStart")
     if "-" in commands[-1][0]:
         service.add_warning("ExecStart", "an exit code other than 0 is a failure here, in spite of the -")
-    known = {name: str(entry.value) for name, entry in agent.variables.items()}
+    known = {name: str(entry.value) for name, entry in agent.environment_variables.items()}
     lines = [_expand_variables(words, known, is_literal=":" in prefixes) for prefixes, words in commands]
     if len(lines) == 1 and not any(needs_shell for _, needs_shell in lines[0]):
         set_command(agent, [word for word, _ in lines[0]], origin)
@@ -238,7 +244,7 @@ def _split_commands(words: list[str]) -> list[list[str]]:
     return [command for command in commands if command]
 
 
-def _split_prefixes(words: list[str]) -> tuple[str, list[str]]:
+def _split_exec_prefixes(words: list[str]) -> tuple[str, list[str]]:
     """Split an Exec command into its prefix characters, such as `-` or `@`, and the command itself."""
     program = words[0].lstrip("@-:+!")
     prefixes = words[0].removesuffix(program)
@@ -256,7 +262,7 @@ def _expand_variables(words: list[str], variables: dict[str, str], *, is_literal
         if is_literal:
             filled.append((word, False))
         elif not re.fullmatch(r"\$[A-Za-z_]\w*", word, re.ASCII):
-            filled.append(_expand_within_word(word, variables))
+            filled.append(_expand_variables_in_word(word, variables))
         elif word[1:] in variables:
             filled += [(unquote_word(each), False) for each in split_raw_words(variables[word[1:]])]
         else:
@@ -264,7 +270,7 @@ def _expand_variables(words: list[str], variables: dict[str, str], *, is_literal
     return filled
 
 
-def _expand_within_word(word: str, variables: dict[str, str]) -> tuple[str, bool]:
+def _expand_variables_in_word(word: str, variables: dict[str, str]) -> tuple[str, bool]:
     values = {"$$": "$", **{f"${{{name}}}": value for name, value in variables.items()}}
     pieces = [
         (values.get(piece, piece), bool(at % 2) and piece not in values)
@@ -277,7 +283,7 @@ def _expand_within_word(word: str, variables: dict[str, str]) -> tuple[str, bool
 
 def _parse_memory_limit(text: str) -> int:
     if text.endswith("%"):
-        raise NoCounterpartError("memoryLimitMegabytes takes no share of the machine; write the megabytes")
+        raise UntranslatableSettingError("memoryLimitMegabytes takes no share of the machine; write the megabytes")
     return 0 if text == "infinity" else quantities.parse_megabytes(text)
 
 
@@ -285,17 +291,17 @@ def _translate_limits(agent: ImportedAgent, service: SourceSettings) -> None:
     rlimits = {}
     for limit in RLIMIT_NAMES:
         name = f"Limit{limit.upper()}"
-        soft, _, hard = service.take_value(name, str, "").partition(":")
+        soft, _, hard = service.consume_resolved_value(name, str, "").partition(":")
         if soft:
-            with service.guard_translation(name, service.locate(name)):
+            with service.catch_translation_errors(name, service.locate_setting(name)):
                 rlimits[limit] = _parse_rlimit(limit, soft)
         if hard not in {"", soft}:
             service.add_warning(name, "the soft and the hard limit are the same here; both are the soft one")
     if rlimits:
-        agent.set("rlimits", rlimits, service.find_origin(f"Limit{next(iter(rlimits)).upper()}"))
+        agent.set_key("rlimits", rlimits, service.find_origin(f"Limit{next(iter(rlimits)).upper()}"))
     for name in ("MemoryLimit", "MemoryMax"):
-        if megabytes := service.take_value(name, _parse_memory_limit, 0):
-            agent.set("memoryLimitMegabytes", megabytes, service.find_origin(name))
+        if megabytes := service.consume_resolved_value(name, _parse_memory_limit, 0):
+            agent.set_key("memoryLimitMegabytes", megabytes, service.find_origin(name))
     service.translate_to_key("CPUQuota", "cpuLimit", lambda text: quantities.parse_number(text.removesuffix("%")) / 100)
 
 
@@ -303,7 +309,7 @@ def _parse_rlimit(limit: str, text: str) -> str:
     if text == "infinity":
         return "unlimited"
     if limit in {"cpu", "rttime", "nice"} and not text.isdecimal():
-        raise NoCounterpartError("`rlimits` takes the plain number of getrlimit(2); write that")
+        raise UntranslatableSettingError("`rlimits` takes the plain number of getrlimit(2); write that")
     return str(quantities.parse_size(text))
 
 
@@ -314,25 +320,25 @@ def _parse_timeout(text: str) -> float:
 
 def _translate_lifecycle(agent: ImportedAgent, service: SourceSettings, unit_settings: SourceSettings) -> None:
     service.translate_to_key("Restart", "restart", partial(quantities.parse_choice, _RESTART_TYPES), "temporary")
-    if service.take_value("Restart", str, "") in {"on-success", "on-abnormal", "on-abort", "on-watchdog"}:
+    if service.consume_resolved_value("Restart", str, "") in {"on-success", "on-abnormal", "on-abort", "on-watchdog"}:
         service.add_warning(
-            "Restart", f"became {agent.get('restart')}, which also restarts after an exit code other than 0"
+            "Restart", f"became {agent.get_key_value('restart')}, which also restarts after an exit code other than 0"
         )
-    delay, burst, period = service.take_value("RestartSec", quantities.parse_duration_s, 0.1), 5, 10.0
+    delay, burst, period = service.consume_resolved_value("RestartSec", quantities.parse_duration_s, 0.1), 5, 10.0
     for settings in (service, unit_settings):
-        burst = settings.take_value("StartLimitBurst", quantities.parse_integer, burst)
+        burst = settings.consume_resolved_value("StartLimitBurst", quantities.parse_integer, burst)
         for name in ("StartLimitInterval", "StartLimitIntervalSec"):
-            period = settings.take_value(
+            period = settings.consume_resolved_value(
                 name,
                 lambda text: _parse_timeout(text) if text == "infinity" else quantities.parse_duration_s(text),
                 period,
             )
-    if agent.get("restart") != "temporary":
+    if agent.get_key_value("restart") != "temporary":
         agent.set_backoff(delay, service.find_origin("RestartSec"))
         # With longer delays systemd never reaches its limit, either.
         if burst and burst * delay < period:
-            agent.set("intensity", burst, unit_settings.find_origin("StartLimitBurst"))
-            agent.set("periodSeconds", period, unit_settings.find_origin("StartLimitIntervalSec"))
+            agent.set_key("intensity", burst, unit_settings.find_origin("StartLimitBurst"))
+            agent.set_key("periodSeconds", period, unit_settings.find_origin("StartLimitIntervalSec"))
     service.translate_to_key("KillSignal", "stopSignal", quantities.parse_signal_name)
     service.translate_to_key("TimeoutSec", "maxShutdownTimeSeconds", _parse_timeout, 90)
     service.translate_to_key("TimeoutStopSec", "maxShutdownTimeSeconds", _parse_timeout)
@@ -340,31 +346,33 @@ def _translate_lifecycle(agent: ImportedAgent, service: SourceSettings, unit_set
 
 def _translate_timer(agent: ImportedAgent, service: SourceSettings, timer: SystemdUnit, *, is_oneshot: bool) -> None:
     settings = SourceSettings(timer.get_section("Timer"), agent)
-    schedules: list[tuple[str, str, Origin]] = []
+    schedules: list[tuple[str, str, SourceLine]] = []
     for name in ("OnCalendar", "OnUnitActiveSec", "OnUnitInactiveSec"):
-        for item in settings.take_items(name):
-            with settings.guard_translation(name, item.origin):
+        for item in settings.consume_list(name):
+            with settings.catch_translation_errors(name, item.origin):
                 if schedules:
-                    raise NoCounterpartError("a job has one schedule; copy the agent for another")
+                    raise UntranslatableSettingError("a job has one schedule; copy the agent for another")
                 if name == "OnCalendar":
-                    schedules.append((*from_calendar(str(item.value)), item.origin))
+                    schedules.append((*convert_on_calendar_to_schedule(str(item.value)), item.origin))
                 else:
-                    schedules.append((from_interval(quantities.parse_duration_s(str(item.value))), "", item.origin))
+                    schedules.append(
+                        (convert_interval_to_schedule(quantities.parse_duration_s(str(item.value))), "", item.origin)
+                    )
                     agent.add_warning(item.origin, name, "became times on the clock that are as far apart")
     schedule, zone, origin = schedules[0] if schedules else ("manual", "", settings.node.origin)
-    agent.make_job(schedule, origin)
+    agent.convert_to_scheduled_job(schedule, origin)
     if zone:
-        agent.set("timeZone", zone)
-    if settings.take_value("Persistent", quantities.parse_boolean, default=False) and schedules:
-        agent.set("missedRuns", "catch_up", settings.find_origin("Persistent"))
+        agent.set_key("timeZone", zone)
+    if settings.consume_resolved_value("Persistent", quantities.parse_boolean, default=False) and schedules:
+        agent.set_key("missedRuns", "catch_up", settings.find_origin("Persistent"))
     for name in ("TimeoutSec", "TimeoutStartSec") if is_oneshot else ("RuntimeMaxSec",):
-        if (seconds := service.take_value(name, _parse_timeout, _INFINITY_SECONDS)) < _INFINITY_SECONDS:
-            agent.set("maxRunSeconds", seconds, service.find_origin(name))
+        if (seconds := service.consume_resolved_value(name, _parse_timeout, _INFINITY_SECONDS)) < _INFINITY_SECONDS:
+            agent.set_key("maxRunSeconds", seconds, service.find_origin(name))
     unit_settings = SourceSettings(timer.get_section("Unit"), agent)
     unit_settings.mark_translated("Description")
     settings.mark_translated("Unit")
     for each in (settings, unit_settings):
-        each.warn_about_unused(_UNSUPPORTED_REASONS)
+        each.warn_about_unused(_UNSUPPORTED_SETTING_REASONS)
     _warn_about_other_sections(agent, timer, ("Unit", "Timer"))
 
 
@@ -377,14 +385,14 @@ def _translate_dependencies(
     """
     unit_settings = SourceSettings(unit.get_section("Unit"), agent, expand=unit.expand_specifiers)
     for name in _DEPENDENCY_SETTINGS:
-        for item in unit_settings.take_items(name):
-            with unit_settings.guard_translation(name, item.origin):
+        for item in unit_settings.consume_list(name):
+            with unit_settings.catch_translation_errors(name, item.origin):
                 for other in unit_settings.expand_node(item).split():
                     if other not in agents:
-                        agent.add_warning(item.origin, f"{name}={other}", _FOREIGN_UNIT_REASON)
+                        agent.add_warning(item.origin, f"{name}={other}", _EXTERNAL_DEPENDENCY_WARNING)
                     elif name in {"After", "Before"}:
                         first, then = (agents[other], agent) if name == "After" else (agent, agents[other])
                         condition = "completed" if first.program in oneshots else "started"
-                        then.dependencies.append(Dependency(first.program, condition, name, item.origin))
+                        then.dependencies.append(ImportedDependency(first.program, condition, name, item.origin))
                     elif name == "Requires":
                         agent.add_warning(item.origin, name, "an agent does not stop when another one does")

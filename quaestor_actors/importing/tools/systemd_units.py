@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import Final
 
 from quaestor_actors.importing.agents import ImportResult
-from quaestor_actors.importing.formats.unit_file import read_unit
-from quaestor_actors.importing.references import NoCounterpartError
+from quaestor_actors.importing.formats.unit_file import read_unit_file
+from quaestor_actors.importing.references import UntranslatableSettingError
 from quaestor_actors.importing.settings import SettingNode
-from quaestor_actors.importing.source import Origin
+from quaestor_actors.importing.source import SourceLine
 
 UNIT_SUFFIXES: Final = (".service", ".timer", ".socket", ".target", ".path", ".mount", ".slice")
 
@@ -44,7 +44,7 @@ class SystemdUnit:
 
     def get_section(self, name: str) -> SettingNode:
         """Return a section of the unit file by name, or an empty section if it is missing."""
-        return self.sections.get(name, SettingNode(None, Origin(self.file, 1)))
+        return self.sections.get(name, SettingNode(None, SourceLine(self.file, 1)))
 
     def iter_values(self, section: str, name: str, pattern: str = r"\S+") -> Iterator[str]:
         """Yield the words in a setting's value that match `pattern`, without expanding them."""
@@ -53,11 +53,11 @@ class SystemdUnit:
         for item in [] if node is None else node.value if isinstance(node.value, list) else [node]:
             yield from (word for word in str(item.value).split() if re.fullmatch(pattern, word))
 
-    def expand_specifiers(self, text: str, _: Origin | None = None) -> str:
+    def expand_specifiers(self, text: str, _: SourceLine | None = None) -> str:
         """Return a text with its specifiers, such as `%i`, replaced by their values.
 
         Raises:
-            NoCounterpartError: only systemd knows one of them.
+            UntranslatableSettingError: only systemd knows one of them.
         """
         if "%" not in text:
             return text
@@ -79,7 +79,7 @@ class SystemdUnit:
 
         def replace_specifier(match: re.Match[str]) -> str:
             if match[1] not in known:
-                raise NoCounterpartError(f"only systemd knows {match[0]}; write the value")
+                raise UntranslatableSettingError(f"only systemd knows {match[0]}; write the value")
             return known[match[1]]
 
         return re.sub(r"%([%A-Za-z])", replace_specifier, text)
@@ -89,7 +89,7 @@ def _unescape_unit_name(text: str) -> str:
     return re.sub(r"\\x([2-7][0-9a-f])", lambda match: chr(int(match[1], 16)), text.replace("-", "/"))
 
 
-def find_settings_file(file: Path) -> Path:
+def find_unit_or_template_file(file: Path) -> Path:
     """Return the path of a unit's own file if it exists, or else the path of its template."""
     return file if file.exists() else file.with_name(re.sub(r"@.+(?=\.)", "@", file.name))
 
@@ -107,18 +107,18 @@ def read_units(paths: Sequence[Path], result: ImportResult) -> list[SystemdUnit]
     while name := next((name for name in files if name not in units), ""):
         unit = units[name] = _read_unit_with_drop_ins(name, files[name], result)
         for other in _list_related_units(unit):
-            if find_settings_file(files[name].with_name(other)).is_file():
+            if find_unit_or_template_file(files[name].with_name(other)).is_file():
                 files.setdefault(other, files[name].with_name(other))
     for name, unit in list(units.items()):
         if not unit.sections:
             del units[name]
-            result.add_warning(Origin(unit.file), "", "not imported: the unit is empty, which masks it")
+            result.add_warning(SourceLine(unit.file), "", "not imported: the unit is empty, which masks it")
         elif unit.stem.endswith("@"):
             del units[name]
             if not any(other.startswith(unit.stem) for other in units):
                 example = name.replace("@", "@1")
                 result.add_warning(
-                    Origin(unit.file), "", f"a template without instances; import them by name: {example}"
+                    SourceLine(unit.file), "", f"a template without instances; import them by name: {example}"
                 )
     return list(units.values())
 
@@ -128,14 +128,14 @@ def _list_unit_files(directory: Path, result: ImportResult) -> Iterator[Path]:
         if file.suffix in UNIT_SUFFIXES and file.is_file():
             is_alias = file.is_symlink() and "@" not in file.name and file.resolve().name != file.name
             if is_alias:
-                result.add_warning(Origin(file), "", "is another name of a unit")
+                result.add_warning(SourceLine(file), "", "is another name of a unit")
             else:
                 yield file
         elif file.suffix in UNIT_SUFFIXES:
-            result.add_warning(Origin(file), "", "is masked, or its file is missing")
+            result.add_warning(SourceLine(file), "", "is masked, or its file is missing")
     # Links and drop-ins reveal the instances of templates.
     for link in sorted([*directory.glob("*.wants/*@?*.*"), *directory.glob("*@?*.*.d")]):
-        if find_settings_file(instance := directory / link.name.removesuffix(".d")).is_file():
+        if find_unit_or_template_file(instance := directory / link.name.removesuffix(".d")).is_file():
             yield instance
 
 
@@ -146,8 +146,8 @@ def _read_unit_with_drop_ins(name: str, file: Path, result: ImportResult) -> Sys
     drop_ins: dict[str, Path] = {}
     for directory in (kind, *families, f"{prefix}@.{kind}" if "@" in stem else name, name):
         drop_ins |= {each.name: each for each in (file.parent / f"{directory}.d").glob("*.conf") if each.is_file()}
-    files = [find_settings_file(file), *(drop_ins[each] for each in sorted(drop_ins))]
-    return SystemdUnit(name, files[0], read_unit(result.sources.read(each) for each in files))
+    files = [find_unit_or_template_file(file), *(drop_ins[each] for each in sorted(drop_ins))]
+    return SystemdUnit(name, files[0], read_unit_file(result.sources.read(each) for each in files))
 
 
 def find_timer_service(timer: SystemdUnit) -> str:

@@ -18,11 +18,11 @@ from quaestor_actors.cluster import Cluster, ClusterError
 from quaestor_actors.cluster.join_request import ETCD_VARIABLE
 from quaestor_actors.core.backup import changes, elections
 from quaestor_actors.core.backup.contents import Backup, JobName
-from quaestor_actors.core.job.record import JobHistory, format_job_record, restore_record
+from quaestor_actors.core.job.record import JobHistory, format_job_record, merge_restored_history
 from quaestor_actors.core.member_name import MemberName
-from quaestor_actors.core.peers.group import RESTORE_CANDIDATE
+from quaestor_actors.core.peers.group import RESTORE_CANDIDATE_NAME
 from quaestor_actors.core.states import (
-    HostPresence,
+    HostConnectionState,
 )
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError, QuaestorError
 from quaestor_actors.operations.queries.backup import list_floating_members, list_members
@@ -30,12 +30,12 @@ from quaestor_actors.operations.queries.backup_etcd import BackupEtcd, find_clus
 from quaestor_actors.operations.queries.hosts import ask_hosts, explain_unreachable_host, fetch_host_views
 from quaestor_actors.operations.views.backup import RestorePlan
 
-REQUESTER = "a restore"
+RESTORE_REQUESTER_NAME = "a restore"
 MAX_RECORDS_PER_REQUEST = 100
 """The maximum number of job records in one request, so that they fit into a message."""
 POLL_INTERVAL_S = 0.1
-INCOMPLETE_MESSAGE = "the restore is incomplete: run it again"
-SPACE_REMEDY = "delete data, raise its --quota-backend-bytes, or restore one group with --group"
+INCOMPLETE_RESTORE_MESSAGE = "the restore is incomplete: run it again"
+ETCD_FULL_REMEDY = "delete data, raise its --quota-backend-bytes, or restore one group with --group"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,16 +77,16 @@ def open_restore_target(backup: Backup, cluster: Path | None) -> Iterator[Restor
 
 
 def _join_default_etcd(backup: Backup, stack: ExitStack) -> BackupEtcd:
-    if not backup.is_local and not os.environ.get(ETCD_VARIABLE):
+    if not backup.is_from_local_etcd and not os.environ.get(ETCD_VARIABLE):
         groups = ", ".join(sorted(backup.groups)) or "a group"
         raise NotRunningError(
             f"no member of {groups} runs here, so its etcd is not known: start one, or name the etcd in {ETCD_VARIABLE}"
         )
     try:
-        stack.enter_context(Cluster(RESTORE_CANDIDATE, leader=False))
+        stack.enter_context(Cluster(RESTORE_CANDIDATE_NAME, leader=False))
     except ClusterError as error:
         raise OperationError(str(error)) from error
-    return next(each for each in list_daemon_etcds().values() if RESTORE_CANDIDATE in each.groups)
+    return next(each for each in list_daemon_etcds().values() if RESTORE_CANDIDATE_NAME in each.groups)
 
 
 def plan_restore(backup: Backup, target: RestoreTarget) -> RestorePlan:
@@ -104,25 +104,25 @@ def plan_restore(backup: Backup, target: RestoreTarget) -> RestorePlan:
     from quaestor_actors.adapters.etcd.backup import read_snapshot
 
     stored = etcd.run_with_store(lambda store: read_snapshot(store, etcd.cluster))
-    here = next((name for name, host in hosts.items() if host.state == HostPresence.HERE), "")
+    here = next((name for name, host in hosts.items() if host.state == HostConnectionState.HERE), "")
     if here and stored.hosts and here not in stored.hosts:
         listed = ", ".join(sorted(stored.hosts))
         raise ConflictError(f"another host's configuration does not list {here}: restore the backup on one of {listed}")
-    if running := sorted(stored.running_steps):
+    if running := sorted(stored.running_one_off_steps):
         raise ConflictError(f"the one-off step {', '.join(running)} runs: restore the backup when it has ended")
-    if (space := etcd.read_space()) and (
+    if (space := etcd.read_database_usage()) and (
         space_problem := changes.describe_space_shortage(backup, stored.values, space)
     ):
-        raise ConflictError(f"{space_problem}: {SPACE_REMEDY}; nothing was restored")
+        raise ConflictError(f"{space_problem}: {ETCD_FULL_REMEDY}; nothing was restored")
     # Each claim gets a new token, also that of a member which has ended, or whose host does not answer.
-    jobs = {*stored.jobs, *(name.agent for name, each, _ in list_members(hosts) if each.job is not None)}
-    claimed = {slot.member_name for slot in stored.claims if slot.agent not in jobs}
+    jobs = {*stored.job_records, *(name.agent for name, each, _ in list_members(hosts) if each.job is not None)}
+    claimed = {slot.member_name for slot in stored.claimed_floating_members if slot.agent not in jobs}
     return replace(
         plan,
-        other_started_members=tuple(sorted(claimed - plan.restarted_members.keys())),
+        members_to_start_again=tuple(sorted(claimed - plan.restarted_members.keys())),
         etcd_name=etcd.name,
         value_changes=changes.count_changes(backup, stored.values),
-        leaders=elections.find_leaders(stored.groups),
+        leaders_by_group=elections.find_leaders_to_replace(stored.groups),
     )
 
 
@@ -134,14 +134,14 @@ def _plan_cluster_restore(backup: Backup, hosts: Mapping[str, HostView], etcd: B
     floating = {JobName(MemberName.parse(member).agent) for member in list_floating_members(hosts) - services}
     restored = {name.agent for name in (*on_hosts, *floating)}
     return RestorePlan(
-        jobs=changes.assign_records(backup.jobs, on_hosts),
-        floating_jobs=changes.assign_records(backup.jobs, sorted(floating)),
+        job_histories=changes.assign_job_histories(backup.job_histories, on_hosts),
+        floating_job_histories=changes.assign_job_histories(backup.job_histories, sorted(floating)),
         steps=tuple(backup.steps) if etcd is not None and etcd.cluster else (),
         restarted_members={
             each.member: each.pid for _, each, floats in members if floats and each.pid and each.job is None
         },
-        unknown_jobs=tuple(sorted({name.agent for name in backup.jobs} - restored)),
-        silent_hosts=tuple(explain_unreachable_host(host) for host in hosts.values() if not host.is_current),
+        unknown_jobs=tuple(sorted({name.agent for name in backup.job_histories} - restored)),
+        unresponsive_hosts=tuple(explain_unreachable_host(host) for host in hosts.values() if not host.is_current),
     )
 
 
@@ -156,11 +156,11 @@ def restore_backup(backup: Backup, target: RestoreTarget, plan: RestorePlan) -> 
     if target.cluster is None:
         return
     try:
-        for request in _build_job_requests(plan.jobs):
+        for request in _build_job_requests(plan.job_histories):
             if not ask_hosts(target.cluster, request)[1]:
                 raise OperationError(f"{', '.join(request)} does not answer")
     except QuaestorError as error:
-        raise OperationError(f"{error}; {INCOMPLETE_MESSAGE}") from error
+        raise OperationError(f"{error}; {INCOMPLETE_RESTORE_MESSAGE}") from error
 
 
 def _restore_etcd(backup: Backup, etcd: BackupEtcd, plan: RestorePlan) -> None:
@@ -168,12 +168,14 @@ def _restore_etcd(backup: Backup, etcd: BackupEtcd, plan: RestorePlan) -> None:
     from quaestor_actors.adapters.etcd.restore import BackupRestorer
 
     restore = BackupRestorer(backup, by=f"{find_user_name()}@{socket.gethostname()}")
-    jobs = {name.agent: restore_record(record, JobHistory()) for name, record in plan.floating_jobs.items()}
+    jobs = {
+        name.agent: merge_restored_history(record, JobHistory()) for name, record in plan.floating_job_histories.items()
+    }
     try:
         etcd.run_with_store(lambda store: restore.run(store, etcd.cluster, jobs))
     except QuaestorError as error:
         raise OperationError(
-            f"{error}; {INCOMPLETE_MESSAGE if restore.has_begun else 'nothing was restored'}"
+            f"{error}; {INCOMPLETE_RESTORE_MESSAGE if restore.has_begun_writing else 'nothing was restored'}"
         ) from error
 
 
@@ -188,7 +190,9 @@ def _build_job_requests(jobs: Mapping[JobName, JobHistory]) -> Iterator[dict[str
             records = tuple(found[at : at + MAX_RECORDS_PER_REQUEST])
             members = tuple(f"{agent}/1" for agent, _ in records)
             yield {
-                host: CommandRequest(request_id="", command=command, selectors=members, by=REQUESTER, records=records)
+                host: CommandRequest(
+                    request_id="", command=command, selectors=members, by=RESTORE_REQUESTER_NAME, records=records
+                )
             }
 
 
@@ -202,7 +206,7 @@ def wait_for_restored_cluster(directory: Path, plan: RestorePlan, timeout_s: flo
         late = []
         hosts = {name: host for name, host in fetch_host_views(directory).items() if host.is_current}
         for name, each, floats in list_members(hosts):
-            record = plan.floating_jobs.get(JobName(name.agent)) if floats else plan.jobs.get(name)
+            record = plan.floating_job_histories.get(JobName(name.agent)) if floats else plan.job_histories.get(name)
             is_behind = record is not None and each.job is not None and each.job.paused != bool(record.paused)
             if is_behind or (each.pid is not None and plan.restarted_members.get(each.member) == each.pid):
                 late.append(str(name))

@@ -12,7 +12,7 @@ from quaestor_actors.operations.actions.trial import wait_for_launcher
 from quaestor_actors.operations.queries.hosts import ask_root, fetch_local_status
 
 
-def send_to_first_release(
+def send_to_legacy_launcher(
     directory: Path, request: ConfigurationRequest, read_spec: Callable[[], ClusterSpec]
 ) -> ConfigurationReply:
     """Perform a configuration request with the messages of version 0.1.0, and return a current-style reply.

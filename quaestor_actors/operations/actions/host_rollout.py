@@ -10,16 +10,16 @@ from quaestor_actors.actors.messages.configuration import ConfigurationReply, Co
 from quaestor_actors.actors.messages.view import ConfigurationView, HostView, TreeView
 from quaestor_actors.core.changes.confirmation import compute_plan_digest, explain_digest_mismatch, split_digest
 from quaestor_actors.core.changes.history import FILES_SAVED_ORIGIN
-from quaestor_actors.core.changes.plan import CANARY_SUBJECT, ChangePlan
+from quaestor_actors.core.changes.plan import CANARY_ACTION_SUBJECT, ChangePlan
 from quaestor_actors.core.changes.verdict import try_parse_canary
 from quaestor_actors.core.hosts.rollout_order import plan_host_rollout
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.states import (
     ConfigurationOutcome,
-    PlanVerb,
+    PlanActionKind,
 )
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.operations.actions.first_release import send_to_first_release
+from quaestor_actors.operations.actions.first_release import send_to_legacy_launcher
 from quaestor_actors.operations.queries.hosts import (
     THIS_HOST,
     ask_hosts,
@@ -29,16 +29,16 @@ from quaestor_actors.operations.queries.hosts import (
 )
 from quaestor_actors.operations.waiting.goals import build_plan_goals
 from quaestor_actors.operations.waiting.outcome import (
-    FAILED_RESULTS,
+    FAILED_CONFIG_OUTCOMES,
     RequestedChange,
     WantedConfiguration,
     explain_late_canary,
 )
 from quaestor_actors.operations.waiting.polling import fetch_affected_hosts
 
-READ_TIMEOUT_S = 35.0
+CONFIG_READ_TIMEOUT_S = 35.0
 """The seconds within which a launcher reads its configuration, or gives up."""
-MAX_ATTEMPTS = 3
+MAX_CHANGE_REQUEST_ATTEMPTS = 3
 """The maximum number of times that a change request is sent to a host whose plan digest keeps changing.
 
 The request is repeated only while the operator's confirmation still holds.
@@ -70,7 +70,7 @@ class HostRollout:
     """The hosts that get the request, in order."""
     skipped_hosts: tuple[str, ...] = ()
     """The hosts that are skipped, each with the reason."""
-    read_spec: Callable[[], ClusterSpec] | None = None
+    read_spec_for_legacy_launcher: Callable[[], ClusterSpec] | None = None
     """The function that reads the configuration files for a launcher of version 0.1.0, or None for later ones."""
 
 
@@ -97,7 +97,7 @@ def begin_host_rollout(directory: Path, host_names: str, request: ConfigurationR
         raise OperationError(f"{explain_unreachable_host(hosts[chosen.unreachable_hosts[0]])}; nothing was done")
     return HostRollout(
         directory=directory,
-        host_order=chosen.order,
+        host_order=chosen.ordered_hosts,
         skipped_hosts=tuple(explain_unreachable_host(hosts[name]) for name in chosen.skipped_hosts),
         request=replace(request, by=f"{request.by} on {own}"),
     )
@@ -117,7 +117,7 @@ def fetch_plans(rollout: HostRollout) -> dict[str, ChangePlan]:
     return {host: reply.plan or ChangePlan() for host, reply in replies.items()}
 
 
-def check_digest(rollout: HostRollout, plans: Mapping[str, ChangePlan], digest: str) -> None:
+def check_confirmed_plan_digest(rollout: HostRollout, plans: Mapping[str, ChangePlan], digest: str) -> None:
     """Check that the digest of a previously confirmed plan matches the current plans of a rollout.
 
     Raises:
@@ -135,7 +135,7 @@ def check_digest(rollout: HostRollout, plans: Mapping[str, ChangePlan], digest: 
             raise OutdatedPlanError(plans, host, reason)
 
 
-def change_host(
+def request_host_config_change(
     rollout: HostRollout, host: str, confirmed_plan: ChangePlan, command: str, *, is_binding: bool = True
 ) -> RequestedChange:
     """Ask one host of a rollout to change its configuration, and return the change for which to wait.
@@ -158,9 +158,9 @@ def change_host(
         if is_binding and (rollout.request.canary or not confirmed_plan.digest)
         else confirmed_plan
     )
-    for _ in range(MAX_ATTEMPTS):
+    for _ in range(MAX_CHANGE_REQUEST_ATTEMPTS):
         before = fetch_affected_hosts(rollout.directory, has_others=bool(host))[host].tree
-        _check_canary(rollout.request, plan, before)
+        _reject_late_canary(rollout.request, plan, before)
         reply = _send_request(rollout, (host,), replace(rollout.request, digest=plan.digest if is_binding else ""))[
             host
         ]
@@ -168,7 +168,9 @@ def change_host(
             break
         plan = _refresh_plan(rollout, host, confirmed_plan)
     else:
-        raise OutdatedPlanError({host: plan}, host, f"it was another one at each of {MAX_ATTEMPTS} attempts")
+        raise OutdatedPlanError(
+            {host: plan}, host, f"it was another one at each of {MAX_CHANGE_REQUEST_ATTEMPTS} attempts"
+        )
     if reply.refusal:
         raise ConfigurationRefusedError(reply.refusal)
     return RequestedChange(
@@ -189,11 +191,11 @@ def _refresh_plan(rollout: HostRollout, host: str, confirmed_plan: ChangePlan) -
     return reply.plan
 
 
-def _check_canary(request: ConfigurationRequest, plan: ChangePlan, before: TreeView | None) -> None:
+def _reject_late_canary(request: ConfigurationRequest, plan: ChangePlan, before: TreeView | None) -> None:
     """Reject a canary request if too many members already run the new configuration."""
     canary = try_parse_canary(request.canary)
     # Another number of canaries is no new configuration. An agent named `canary` has `changes` in its action.
-    is_new = any(each.subject != CANARY_SUBJECT or each.changes for each in plan.actions)
+    is_new = any(each.subject != CANARY_ACTION_SUBJECT or each.changes for each in plan.actions)
     if canary is None or is_new or before is None or before.change is None:
         return
     if _is_canary_applicable(before.change) and (reason := explain_late_canary(before, canary)):
@@ -218,16 +220,16 @@ def _build_wanted_configuration(
     wanted = WantedConfiguration(
         number=number,
         canary=try_parse_canary(request.canary),
-        new_agents=frozenset(action.subject for action in plan.actions if action.verb == PlanVerb.START),
+        new_agents=frozenset(action.subject for action in plan.actions if action.verb == PlanActionKind.START),
     )
     last = None if before is None else before.change
     if last is None or last.number != number:
         return wanted
     # The first configuration has no trial. After one that was rolled back, the last good one is in force.
     is_tried = last.former is not None and (
-        last.result not in FAILED_RESULTS or last.result == ConfigurationOutcome.PAUSED
+        last.result not in FAILED_CONFIG_OUTCOMES or last.result == ConfigurationOutcome.PAUSED
     )
-    return replace(wanted, needs_verdict=is_tried, is_trial_running=_is_canary_applicable(last))
+    return replace(wanted, needs_successful_trial=is_tried, has_trial_begun_before_canary=_is_canary_applicable(last))
 
 
 def _send_request(
@@ -237,10 +239,16 @@ def _send_request(
 
     A reply has a refusal whenever the host has not done what was requested.
     """
-    if rollout.read_spec is not None:
-        return {THIS_HOST: _with_refusal(send_to_first_release(rollout.directory, request, rollout.read_spec))}
+    if rollout.read_spec_for_legacy_launcher is not None:
+        return {
+            THIS_HOST: _with_refusal(
+                send_to_legacy_launcher(rollout.directory, request, rollout.read_spec_for_legacy_launcher)
+            )
+        }
     asks = dict.fromkeys(hosts, request)
-    views, replies = ask_hosts(rollout.directory, asks, timeout_s=READ_TIMEOUT_S, others_timeout_s=READ_TIMEOUT_S)
+    views, replies = ask_hosts(
+        rollout.directory, asks, timeout_s=CONFIG_READ_TIMEOUT_S, others_timeout_s=CONFIG_READ_TIMEOUT_S
+    )
     return {
         host: _with_refusal(replies[host]) if host in replies else _build_no_answer_reply(views[host]) for host in hosts
     }

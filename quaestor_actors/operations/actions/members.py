@@ -13,9 +13,9 @@ from quaestor_actors.core.hosts.selector import HostMembers, MultiHostSelection,
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import THIS_HOST, ask_hosts, explain_unreachable_host, fetch_host_views
-from quaestor_actors.operations.queries.selection import no_member
+from quaestor_actors.operations.queries.selection import build_unknown_member_error
 from quaestor_actors.operations.remarks import emit_remark
-from quaestor_actors.operations.waiting.goals import Goal, WantedState, build_goals
+from quaestor_actors.operations.waiting.goals import MemberGoal, WantedState, build_goals
 
 WANTED_STATE_BY_COMMAND = {
     MemberCommand.START: WantedState.SERVING,
@@ -31,7 +31,7 @@ WANTED_STATE_BY_COMMAND = {
 class CommandOutcome:
     """The outcome of sending a command to members."""
 
-    goals: tuple[Goal, ...]
+    goals: tuple[MemberGoal, ...]
     """The states to wait for, one for each member whose host has received the command."""
     has_failed: bool = False
     """Whether some host has failed to carry out the command.
@@ -60,11 +60,11 @@ def run_member_command(
     hosts = fetch_host_views(directory)
     chosen = _select_members(hosts, selectors, directory.name)
     if command is MemberCommand.RUN_NOW:
-        _refuse_services(hosts, chosen)
+        _require_only_jobs(hosts, chosen)
     answers = send_command(directory, command, chosen.members_by_host, by=by)
     for host in chosen.skipped_hosts:
         emit_remark(f"left out: {explain_unreachable_host(hosts[host])}")
-    goals: list[Goal] = []
+    goals: list[MemberGoal] = []
     has_failed = False
     for host in chosen.members_by_host:
         failure, tree = _explain_failure(answers.get(host)), hosts[host].tree
@@ -79,7 +79,7 @@ def run_member_command(
     return CommandOutcome(goals=tuple(goals), has_failed=has_failed)
 
 
-def _refuse_services(hosts: Mapping[str, HostView], chosen: MultiHostSelection) -> None:
+def _require_only_jobs(hosts: Mapping[str, HostView], chosen: MultiHostSelection) -> None:
     for host, names in chosen.members_by_host.items():
         tree = hosts[host].tree
         for member in () if tree is None else tree.members:
@@ -105,7 +105,7 @@ def _select_members(hosts: Mapping[str, HostView], selectors: Iterable[str], clu
     }
     chosen = select_members_on_hosts(selectors, known)
     if chosen.unknown_selectors:
-        raise no_member(cluster, chosen.unknown_selectors, hosts, effect="; nothing was done")
+        raise build_unknown_member_error(cluster, chosen.unknown_selectors, hosts, effect="; nothing was done")
     if chosen.unreachable_selectors:
         text, host = chosen.unreachable_selectors[0]
         raise OperationError(f"{text!r} is on {explain_unreachable_host(hosts[host])}; nothing was done")

@@ -9,12 +9,12 @@ from quaestor_actors.actors.messages.operator import ScaleReply, ScaleRequest
 from quaestor_actors.actors.messages.status import StatusRequest
 from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.core.changes.plan import PlanAction
-from quaestor_actors.core.hosts.selector import match_spelling, qualify_with_host
+from quaestor_actors.core.hosts.selector import match_name_ignoring_case, qualify_with_host
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import THIS_HOST, ask_hosts, explain_unreachable_host, read_own_host_name
-from quaestor_actors.operations.waiting.goals import Goal, WantedState, build_plan_goals
+from quaestor_actors.operations.waiting.goals import MemberGoal, WantedState, build_plan_goals
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,7 +30,7 @@ class ScaleOutcome:
 
     There are none if the agent already has that number of members, or cannot have it.
     """
-    goals: tuple[Goal, ...] = ()
+    goals: tuple[MemberGoal, ...] = ()
     refusal: str = ""
     """The message that says why the agent was not scaled, or an empty string."""
 
@@ -53,7 +53,7 @@ def scale_agent(directory: Path, agent: str, count: int, *, by: str = "") -> Sca
     other_host = "" if host.lower() == here.lower() else host
     other_host, before = _find_agent_host(directory, other_host, agent)
     agents = [each.agent for each in before.agents]
-    agent = match_spelling(agent, agents)
+    agent = match_name_ignoring_case(agent, agents)
     reply = _send_scale_request(directory, other_host, ScaleRequest(request_id="", agent=agent, count=count, by=by))
     scaled = ScaleOutcome(agent=qualify_with_host(agent, host), host=other_host)
     if (refused := reply.refused) is not None:

@@ -19,10 +19,10 @@ from quaestor_actors.core.states import (
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import ask_root, fetch_local_status
-from quaestor_actors.operations.views.changes import TRIAL_RESULTS
+from quaestor_actors.operations.views.changes import IN_TRIAL_OUTCOMES
 from quaestor_actors.operations.views.status import sort_members
 from quaestor_actors.operations.views.text import format_state
-from quaestor_actors.operations.waiting.goals import Goal, WantedState, build_goals
+from quaestor_actors.operations.waiting.goals import MemberGoal, WantedState, build_goals
 from quaestor_actors.operations.waiting.outcome import RequestedChange, WantedConfiguration
 from quaestor_actors.operations.waiting.polling import POLL_INTERVAL_S
 from quaestor_actors.transport.running_clusters import format_launch_command
@@ -36,12 +36,12 @@ _REVERTED_RESULTS = frozenset({ConfigurationOutcome.ABORTED, ConfigurationOutcom
 class TrialDecision:
     """A decision to promote or abort a configuration on trial, and what it changes."""
 
-    step: ConfigurationAction
+    action: ConfigurationAction
     change: ConfigurationView
     """The configuration that the decision is about."""
     affected_members: tuple[str, ...]
     """The members that get another configuration."""
-    goals: tuple[Goal, ...]
+    goals: tuple[MemberGoal, ...]
     """The state to wait for of each affected member whose process is replaced.
 
     A member that was stopped by hand stays stopped.
@@ -79,7 +79,7 @@ def prepare_promotion(directory: Path) -> TrialDecision:
 
 
 def _can_promote(change: ConfigurationView) -> bool:
-    return bool(change.canary) and change.result in TRIAL_RESULTS
+    return bool(change.canary) and change.result in IN_TRIAL_OUTCOMES
 
 
 def prepare_abort(directory: Path) -> TrialDecision:
@@ -90,7 +90,11 @@ def prepare_abort(directory: Path) -> TrialDecision:
     """
     before = fetch_local_status(directory).tree
     change = before.change
-    if change is None or change.former is None or change.result not in {*TRIAL_RESULTS, ConfigurationOutcome.PAUSED}:
+    if (
+        change is None
+        or change.former is None
+        or change.result not in {*IN_TRIAL_OUTCOMES, ConfigurationOutcome.PAUSED}
+    ):
         back = f"`{format_advised_command('rollback')}` restores a previous one"
         raise ConflictError(f"no configuration is on trial in the cluster {directory.name!r}; {back}")
     return _build_decision(
@@ -109,7 +113,7 @@ def _build_decision(
     members = tuple(affected_members)
     restarted = [each.member for each in members if each.state != MemberState.STOPPED or each.completed]
     return TrialDecision(
-        step=step,
+        action=step,
         change=change,
         affected_members=tuple(each.member for each in members),
         goals=build_goals(before, restarted, WantedState.RESTARTED),
@@ -138,7 +142,7 @@ def submit_decision(
         )
     if confirm is not None:
         confirm()
-    step, number = decision.step, decision.change.number
+    step, number = decision.action, decision.change.number
     # A launcher of 0.2.0 does not check the number.
     if not _is_undecided(decision, now := fetch_local_status(directory).tree.change):
         raise _build_conflict_error(decision, now)
@@ -149,7 +153,9 @@ def submit_decision(
     is_promotion = step is ConfigurationAction.PROMOTE
     if now is None or now.number != number or not (is_promotion or now.result in _REVERTED_RESULTS):
         raise _build_conflict_error(decision, now)
-    wanted = WantedConfiguration(number=number, needs_verdict=is_promotion, needs_all_members=is_promotion)
+    wanted = WantedConfiguration(
+        number=number, needs_successful_trial=is_promotion, needs_all_members_serving=is_promotion
+    )
     return RequestedChange(title=step.value, goals=decision.goals, configuration=wanted)
 
 
@@ -159,8 +165,8 @@ def _is_undecided(decision: TrialDecision, now: ConfigurationView | None) -> boo
         return False
     return (
         _can_promote(now)
-        if decision.step is ConfigurationAction.PROMOTE
-        else now.result in {*TRIAL_RESULTS, ConfigurationOutcome.PAUSED}
+        if decision.action is ConfigurationAction.PROMOTE
+        else now.result in {*IN_TRIAL_OUTCOMES, ConfigurationOutcome.PAUSED}
     )
 
 
@@ -168,7 +174,7 @@ def _build_conflict_error(decision: TrialDecision, now: ConfigurationView | None
     current = (
         "" if now is None else f": configuration {now.number} is {format_state(now.result)} ({now.how} by {now.by})"
     )
-    return ConflictError(f"configuration {decision.change.number} no longer waits for {decision.step.value}{current}")
+    return ConflictError(f"configuration {decision.change.number} no longer waits for {decision.action.value}{current}")
 
 
 def wait_for_launcher(directory: Path, is_done: Callable[[TreeView], bool]) -> TreeView:

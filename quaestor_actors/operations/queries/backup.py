@@ -46,7 +46,9 @@ def collect_backup(cluster: str | None, group: str | None) -> Backup:
         if etcd is None
         else _read_backup_from_etcd(etcd, keys.build_backup_source_key(directory.name, ""))
     )
-    return replace(backup, cluster=directory.name, jobs={**_collect_job_records(directory), **backup.jobs})
+    return replace(
+        backup, cluster=directory.name, job_histories={**_collect_job_records(directory), **backup.job_histories}
+    )
 
 
 def list_floating_members(hosts: Mapping[str, HostView]) -> set[str]:
@@ -89,13 +91,13 @@ def _find_only_etcd(etcds: Mapping[str, BackupEtcd], no_cluster: NotRunningError
 
 def _read_backup_from_etcd(etcd: BackupEtcd, source_key: str) -> Backup:
     # The backup of a cluster without etcd needs no gRPC.
-    from quaestor_actors.adapters.etcd.backup import ensure_backup_source, read_snapshot
+    from quaestor_actors.adapters.etcd.backup import ensure_backup_source_id, read_snapshot
 
-    if refusal := etcd.run_with_store(lambda store: ensure_backup_source(store, source_key)):
+    if refusal := etcd.run_with_store(lambda store: ensure_backup_source_id(store, source_key)):
         emit_remark(f"replacing this backup may need --force, because its source cannot be noted in etcd: {refusal}")
     stored = etcd.run_with_store(lambda store: read_snapshot(store, etcd.cluster))
     jobs = {}
-    for agent, text in stored.jobs.items():
+    for agent, text in stored.job_records.items():
         try:
             jobs[JobName(agent)] = parse_job_record(text)
         except ValueError as error:
@@ -103,12 +105,12 @@ def _read_backup_from_etcd(etcd: BackupEtcd, source_key: str) -> Backup:
     joined = {name for name, group in stored.groups.items() if group.members}
     return Backup(
         taken_at=time.time(),
-        source_id=stored.sources.get(source_key, ""),
-        is_local=etcd.is_local,
+        source_id=stored.backup_source_ids.get(source_key, ""),
+        is_from_local_etcd=etcd.is_local,
         highest_revision=stored.highest_revision,
         groups=frozenset(joined | {name.group for name in stored.values}),
         values=stored.values,
-        jobs=jobs,
+        job_histories=jobs,
         steps=stored.steps,
     )
 
@@ -135,7 +137,7 @@ def _build_job_record(job: JobView) -> JobHistory:
     return JobHistory(
         runs=job.runs,
         paused="stopped before the backup" if job.paused else "",
-        verdict=job.verdict,
-        succeeded_at=job.succeeded_at,
+        last_conclusive_run=job.verdict,
+        last_success_at=job.succeeded_at,
         totals=dict(job.totals),
     )

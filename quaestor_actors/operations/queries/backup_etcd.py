@@ -14,15 +14,15 @@ from urllib.parse import quote
 
 from quaestor_actors.adapters.records import store_file
 from quaestor_actors.cluster.control_socket import open_short_address
-from quaestor_actors.core.etcd.space import DEFAULT_QUOTA_BYTES, DatabaseSpace, SpaceRules
-from quaestor_actors.core.location import UNIX_SCHEME, ClientTls, join_address, split_address
+from quaestor_actors.core.etcd.space import DEFAULT_QUOTA_BYTES, DatabaseSpace, EtcdQuotaSettings
+from quaestor_actors.core.location import UNIX_SOCKET_PREFIX, ClientTls, join_address, split_address
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.operations.queries.peers import fetch_daemon_status, get_daemon_directory
 
 if TYPE_CHECKING:
     from quaestor_actors.adapters.etcd.store import EtcdStore
-    from quaestor_actors.cluster.snapshot import StoreSnapshot
+    from quaestor_actors.cluster.snapshot import DaemonEtcdSnapshot
 
 T = TypeVar("T")
 
@@ -48,12 +48,12 @@ class BackupEtcd:
         """Connect to the etcd, call `work` with the store, and return its result."""
         return asyncio.run(self._run_with_store(work))
 
-    def read_space(self) -> DatabaseSpace | None:
+    def read_database_usage(self) -> DatabaseSpace | None:
         """Return the database usage of the fullest etcd server, or None if no server reports it.
 
         The quota is 0 if it is not known.
         """
-        return asyncio.run(self._read_space())
+        return asyncio.run(self._read_database_usage())
 
     async def _run_with_store(self, work: Callable[[EtcdStore], Awaitable[T]]) -> T:
         # The backup of a cluster without etcd needs no gRPC.
@@ -69,23 +69,23 @@ class BackupEtcd:
             finally:
                 await store.close()
 
-    async def _read_space(self) -> DatabaseSpace | None:
+    async def _read_database_usage(self) -> DatabaseSpace | None:
         # This import needs gRPC, too.
-        from quaestor_actors.adapters.etcd.space import SpaceReader
+        from quaestor_actors.adapters.etcd.space import DatabaseSizeReader
 
-        rules = SpaceRules(is_managed=True, quota_bytes=DEFAULT_QUOTA_BYTES if self.is_local else 0)
+        rules = EtcdQuotaSettings(is_managed=True, quota_bytes=DEFAULT_QUOTA_BYTES if self.is_local else 0)
         with self._resolve_spec() as spec:
-            async with aclosing(SpaceReader([spec], rules, environ=os.environ)) as reader:
+            async with aclosing(DatabaseSizeReader([spec], rules, environ=os.environ)) as reader:
                 return await reader.read()
 
     @contextmanager
     def _resolve_spec(self) -> Iterator[StoreSpec]:
         host = self.spec.endpoints[0][0]
-        if not host.startswith(UNIX_SCHEME):
+        if not host.startswith(UNIX_SOCKET_PREFIX):
             yield self.spec
             return
-        with open_short_address(get_daemon_directory(), host.removeprefix(UNIX_SCHEME)) as path:
-            yield replace(self.spec, endpoints=((UNIX_SCHEME + quote(os.fsencode(path), safe="/:"), 0),))
+        with open_short_address(get_daemon_directory(), host.removeprefix(UNIX_SOCKET_PREFIX)) as path:
+            yield replace(self.spec, endpoints=((UNIX_SOCKET_PREFIX + quote(os.fsencode(path), safe="/:"), 0),))
 
 
 def find_cluster_etcd(directory: Path, daemon_etcds: Mapping[str, BackupEtcd]) -> BackupEtcd | None:
@@ -120,13 +120,13 @@ def list_daemon_etcds() -> dict[str, BackupEtcd]:
     }
 
 
-def _build_store_spec(store: StoreSnapshot) -> StoreSpec:
+def _build_store_spec(store: DaemonEtcdSnapshot) -> StoreSpec:
     if store["is_own"]:
         # Only these etcds need the daemon's modules.
         from quaestor_actors.peers import own_etcd, stores
 
         here = [split_address(each["address"]) for each in store["hosts"] if each["is_here"]]
-        return stores.build_shared_etcd_spec(here[0]) if here else own_etcd.OWN_ETCD_SPEC
+        return stores.build_multi_host_etcd_spec(here[0]) if here else own_etcd.OWN_ETCD_SPEC
     files = store["tls"]
     return StoreSpec(
         endpoints=tuple(map(split_address, store["endpoints"])),

@@ -5,15 +5,15 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
-from quaestor_actors.adapters.records.event_log import ClusterEvents
+from quaestor_actors.adapters.records.event_log import ClusterEventReader
 from quaestor_actors.operations.queries.hosts import index_hosts_by_name
 from quaestor_actors.operations.queries.records import open_host_records, require_log_directory
-from quaestor_actors.operations.views.canary import CanarySide, build_canary_sides
+from quaestor_actors.operations.views.canary import CanaryCohort, build_canary_cohorts
 from quaestor_actors.operations.views.status import ClusterStatus
 from quaestor_actors.util.bounded import UnresponsiveError
 
 
-def compare_canary_members(directory: Path, status: ClusterStatus) -> list[CanarySide]:
+def compare_canary_members(directory: Path, status: ClusterStatus) -> list[CanaryCohort]:
     """Return the canaries and the other members of each agent that a canary changes, for comparison.
 
     Args:
@@ -35,6 +35,6 @@ def compare_canary_members(directory: Path, status: ClusterStatus) -> list[Canar
     if (begun := since.get(status.own_host)) is not None:
         # `status` has a line for that.
         with suppress(UnresponsiveError):
-            own = ClusterEvents(require_log_directory(directory))
+            own = ClusterEventReader(require_log_directory(directory))
             events[status.own_host] = tuple(own.read_new_events(agents[status.own_host], since=begun))
-    return build_canary_sides(trees, events, status.loads)
+    return build_canary_cohorts(trees, events, status.loads)

@@ -22,7 +22,7 @@ from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConfigError, ConfigFault, OperationError
 from quaestor_actors.util import bounded, running_code, system_calls
-from quaestor_actors.util.bounded import NO_ANSWER, UnresponsiveError
+from quaestor_actors.util.bounded import NO_ANSWER_MESSAGE, UnresponsiveError
 from quaestor_actors.util.directory_names import find_current_directory
 
 REAP_TIMEOUT_S = 1.0
@@ -73,7 +73,7 @@ class ConfigurationReader:
             sys.stdout.flush()
             self._pid = os.fork()
             if not self._pid:
-                _read_and_exit(child_end, read, directory)
+                _read_config_and_exit(child_end, read, directory)
             self._pidfd = system_calls.pidfd_open(self._pid)
         except OSError as error:
             raise OperationError(f"the configuration's reader does not start: {error.strerror or error}") from error
@@ -96,13 +96,13 @@ class ConfigurationReader:
         try:
             answer = self._result_pipe.recv()
         except EOFError as error:
-            code = self._reap()
+            code = self._reap_child()
             # Other libraries may have been upgraded, too.
             remedy = "; quaestor was installed anew, so restart the cluster" if running_code.is_replaced() else ""
             raise OperationError(f"the configuration's reader exited with code {code} and no answer{remedy}") from error
         finally:
             self._result_pipe.close()
-        self._reap()
+        self._reap_child()
         if isinstance(answer, ConfigError):
             if answer.spec is None or not allow_missing:
                 raise answer
@@ -124,9 +124,9 @@ class ConfigurationReader:
             os.killpg(self._pid, signal.SIGKILL)
         with contextlib.suppress(ProcessLookupError):
             system_calls.pidfd_send_signal(self._pidfd, signal.SIGKILL)
-        self._reap()
+        self._reap_child()
 
-    def _reap(self) -> int | None:
+    def _reap_child(self) -> int | None:
         """Wait briefly for the child process to exit, and return its exit code, or None if unknown.
 
         A process that waits for a disk ends later.
@@ -143,7 +143,7 @@ class ConfigurationReader:
         return os.waitstatus_to_exitcode(status) if pid else None
 
 
-def _read_and_exit(
+def _read_config_and_exit(
     answer: Connection, read: Callable[[Path | None], ConfigurationReading], directory: Path | None
 ) -> NoReturn:
     code = CRASH_EXIT_CODE
@@ -151,18 +151,18 @@ def _read_and_exit(
         # Ctrl+C reaches the parent, too, which reports it.
         signal.signal(signal.SIGINT, signal.SIG_DFL)
         bounded.set_max_timeout(PATH_TIMEOUT_S)
-        _send_outcome(answer, read, directory)
+        _read_and_send_result(answer, read, directory)
         code = 0
     except Exception:  # noqa: BLE001 - nothing above this function may run in the child
         sys.excepthook(*sys.exc_info())
     finally:
-        if bounded.has_late_calls():
+        if bounded.has_hanging_calls():
             # Such a thread may keep this process for good, and with it the locks and pipes of its parent.
             os.closerange(0, os.sysconf("SC_OPEN_MAX"))
         os._exit(code)
 
 
-def _send_outcome(
+def _read_and_send_result(
     answer: Connection, read: Callable[[Path | None], ConfigurationReading], directory: Path | None
 ) -> None:
     try:
@@ -170,7 +170,7 @@ def _send_outcome(
     except ConfigError as error:
         outcome = error
     except UnresponsiveError as error:
-        message = f"{NO_ANSWER}; bring its file system back"
+        message = f"{NO_ANSWER_MESSAGE}; bring its file system back"
         outcome = ConfigError(
             (ConfigFault(file=error.filename, line=0, column=0, path="", message=message, may_pass=True),)
         )
@@ -179,7 +179,7 @@ def _send_outcome(
         answer.send(outcome)
 
 
-def read_like_launcher(
+def read_with_launcher_environment(
     read: Callable[[Path | None], ConfigurationReading], directory: Path | None, *, cluster: str | None = None
 ) -> ConfigurationReading:
     """Read a configuration with the environment of the cluster's launcher, if one is running.
@@ -226,7 +226,7 @@ def _with_open_file_warnings(reading: ConfigurationReading) -> ConfigurationRead
     from quaestor_actors.adapters.machine.file_writers import FileWriteDetector
     from quaestor_actors.core.changes.unfinished_files import describe_open_file
 
-    open_files = filter(FileWriteDetector().is_open_for_writing, reading.configuration.contents)
+    open_files = filter(FileWriteDetector().is_open_for_writing, reading.configuration.contents_with_env_files)
     return replace(reading, remarks=(*reading.remarks, *map(describe_open_file, open_files)))
 
 
@@ -238,27 +238,27 @@ def _with_limit_warnings(reading: ConfigurationReading, launcher: int | None) ->
     if not any(agent.has_limits for agent in reading.spec.agents):
         return reading
     from quaestor_actors.adapters.members.limit_rights import detect_cgroup_rights, find_unenforceable_limits
-    from quaestor_actors.adapters.records.runtime_directory import find_base_directory
+    from quaestor_actors.adapters.records.runtime_directory import find_runtime_base_directory
 
     # The command is the parent of this process.
     rights = detect_cgroup_rights(
-        launcher or os.getppid(), find_base_directory(os.environ) / reading.spec.name / "agents"
+        launcher or os.getppid(), find_runtime_base_directory(os.environ) / reading.spec.name / "agents"
     )
     warnings = map(str, find_unenforceable_limits(reading.spec, rights, is_running=launcher is not None))
     return replace(reading, remarks=(*reading.remarks, *warnings))
 
 
 def _has_configuration(directory: Path) -> bool:
-    from quaestor_actors.config import find_leading_file
+    from quaestor_actors.config import find_main_config_file
 
     try:
-        return find_leading_file(None, cwd=directory)[0] == directory
+        return find_main_config_file(None, cwd=directory)[0] == directory
     except ConfigError:
         # There is a configuration with an error, which the reader reports.
         return True
 
 
-def read_cluster(
+def read_cluster_config(
     directory: Path | None,
     *,
     host: str | None = None,
@@ -286,7 +286,12 @@ def read_cluster(
     found = _find_config_directory(directory, CLUSTER_FILE, previous)
     environ = os.environ if environ is None else environ
     loaded = load_cluster(
-        found, environ=environ, host=host, is_tolerant=is_tolerant, previous=previous, find_in_force=_find_in_force
+        found,
+        environ=environ,
+        host=host,
+        is_tolerant=is_tolerant,
+        previous=previous,
+        find_in_force=_find_config_in_force,
     )
     return ConfigurationReading(
         spec=loaded.spec,
@@ -297,17 +302,17 @@ def read_cluster(
     )
 
 
-def _find_in_force(cluster: str) -> Configuration | None:
+def _find_config_in_force(cluster: str) -> Configuration | None:
     """Return the configuration with which a cluster runs or last ran, including any secrets still stored."""
     from quaestor_actors.adapters.records import history, kept_secrets, runtime_directory
 
-    directory = runtime_directory.find_base_directory(os.environ) / cluster
+    directory = runtime_directory.find_runtime_base_directory(os.environ) / cluster
     entry = (
         history.HistoryStore(
             runtime_directory.find_log_directory(os.environ, directory) / history.HISTORY_DIRECTORY_NAME
         )
         .read()
-        .in_force
+        .entry_in_force
     )
     return None if entry is None else kept_secrets.restore_secrets(entry.configuration, directory)
 
@@ -322,28 +327,32 @@ def _find_config_directory(directory: Path | None, file_name: str, previous: Con
     )
 
 
-def read_cluster_or_balancer(directory: Path | None, *, host: str | None = None) -> ConfigurationReading:
+def read_cluster_or_balancer_config(directory: Path | None, *, host: str | None = None) -> ConfigurationReading:
     """Read a cluster's configuration files, or else those of a standalone balancer.
 
-    The arguments are those of `read_cluster`.
+    The arguments are those of `read_cluster_config`.
     """
-    from quaestor_actors.config import CLUSTER_FILE, find_leading_file
+    from quaestor_actors.config import CLUSTER_FILE, find_main_config_file
 
-    found_directory, leading = find_leading_file(directory, cwd=find_current_directory())
-    return read_cluster(found_directory, host=host) if leading == CLUSTER_FILE else read_load_balancer(found_directory)
+    found_directory, leading = find_main_config_file(directory, cwd=find_current_directory())
+    return (
+        read_cluster_config(found_directory, host=host)
+        if leading == CLUSTER_FILE
+        else read_load_balancer_config(found_directory)
+    )
 
 
-def read_load_balancer(
+def read_load_balancer_config(
     directory: Path | None, *, is_tolerant: bool = False, previous: Configuration | None = None
 ) -> ConfigurationReading:
     """Read the configuration file of a standalone balancer.
 
-    The arguments are those of `read_cluster`.
+    The arguments are those of `read_cluster_config`.
     """
-    from quaestor_actors.config import LOAD_BALANCER_FILE, list_files_to_watch, load_balancer
+    from quaestor_actors.config import LOAD_BALANCER_FILE, list_files_to_watch, load_standalone_balancer
 
     found = _find_config_directory(directory, LOAD_BALANCER_FILE, previous)
-    loaded = load_balancer(found, environ=os.environ, is_tolerant=is_tolerant, previous=previous)
+    loaded = load_standalone_balancer(found, environ=os.environ, is_tolerant=is_tolerant, previous=previous)
     files = list_files_to_watch(loaded.files, LOAD_BALANCER_FILE)
     return ConfigurationReading(
         spec=loaded.spec,

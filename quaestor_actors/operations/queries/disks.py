@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from quaestor_actors.adapters.machine.disk_errors import find_disk_error, list_write_errors
-from quaestor_actors.core.diagnosis.remedies import DISK_REMEDY
-from quaestor_actors.operations.queries.records import read_logs_error, require_log_directory
+from quaestor_actors.core.diagnosis.remedies import DISK_ERROR_REMEDY
+from quaestor_actors.operations.queries.records import read_log_write_error, require_log_directory
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.mounts import is_on_root_disk
 
@@ -14,7 +14,7 @@ from quaestor_actors.util.mounts import is_on_root_disk
 def describe_disk_errors(directory: Path) -> tuple[str, ...]:
     """Return a line for each unwritable disk of the cluster with this runtime directory."""
     errors = find_disk_errors(directory)
-    return tuple(f"{error}; members may fail, and their output is lost; {DISK_REMEDY}" for error in errors)
+    return tuple(f"{error}; members may fail, and their output is lost; {DISK_ERROR_REMEDY}" for error in errors)
 
 
 def find_disk_errors(directory: Path) -> list[str]:
@@ -26,4 +26,4 @@ def find_disk_errors(directory: Path) -> list[str]:
     if is_on_root_disk(str(logs)):
         return list_write_errors((directory, logs))
     # A write to a frozen file system would keep this process from ending.
-    return [*list_write_errors((directory,)), *filter(None, [read_logs_error(directory) or find_disk_error(logs)])]
+    return [*list_write_errors((directory,)), *filter(None, [read_log_write_error(directory) or find_disk_error(logs)])]

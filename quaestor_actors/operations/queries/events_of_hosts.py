@@ -8,16 +8,16 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from quaestor_actors.adapters.records.event_log import ClusterEvents, filter_events
+from quaestor_actors.adapters.records.event_log import ClusterEventReader, filter_events
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.hosts.near_names import find_nearest_name, format_name_list
 from quaestor_actors.core.hosts.selector import ALL_SELECTORS, expand_selectors
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.periods import Period
-from quaestor_actors.operations.queries.group_events import GroupEvents
+from quaestor_actors.operations.queries.group_events import GroupEventReader
 from quaestor_actors.operations.queries.host_records import HostRecords
-from quaestor_actors.operations.queries.records import HOSTS_POLL_INTERVAL_S, POLL_INTERVAL_S
+from quaestor_actors.operations.queries.records import MULTI_HOST_POLL_INTERVAL_S, POLL_INTERVAL_S
 from quaestor_actors.operations.views.events import HostEvent
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ _NON_AGENT_FILE_STEMS = frozenset({"cluster", "hosts"})
 """The stems of the event files that belong to the root actor and the hosts actor instead of an agent."""
 
 
-class ClusterEventReader:
+class AllHostsEventReader:
     """Reads a cluster's events, from this host's files and by request from the other hosts.
 
     All times are by the clock of this host.
@@ -46,22 +46,22 @@ class ClusterEventReader:
             selectors: members, agents, actors or groups, with or without a host. An empty sequence selects all.
         """
         self._log_directory = logs
-        self._cluster_events = None if logs is None else ClusterEvents(logs)
-        self._group_events = GroupEvents()
-        self._records = records
+        self._cluster_events = None if logs is None else ClusterEventReader(logs)
+        self._group_events = GroupEventReader()
+        self._host_records = records
         self._agents = [] if logs is None else list_agents_with_events(logs)
         self._selectors_by_host = {
             host: self._normalize_selectors(names) for host, names in records.group_selectors_by_host(selectors).items()
         }
-        self._answered_at: dict[str, float] = {}
+        self._last_answered_at_by_host: dict[str, float] = {}
         """The monotonic time of the last request that each host has answered, by host."""
         self._recent_remote_events: dict[HostEvent, None] = {}
         """The recent events of other hosts, kept to drop duplicates because successive requests overlap."""
         self.warnings: tuple[str, ...] = ()
-        self.poll_interval_s = HOSTS_POLL_INTERVAL_S if records.has_other_hosts else POLL_INTERVAL_S
+        self.poll_interval_s = MULTI_HOST_POLL_INTERVAL_S if records.has_other_hosts else POLL_INTERVAL_S
         self.has_other_hosts = records.has_other_hosts
 
-    def read_newest(self, period: Period, count: int | None) -> list[HostEvent]:
+    def read_newest_events(self, period: Period, count: int | None) -> list[HostEvent]:
         """Return the newest events within a period, in chronological order.
 
         Args:
@@ -72,16 +72,16 @@ class ClusterEventReader:
             NotRunningError: this host's root has ended, or does not answer.
         """
         since, until = period.since or 0.0, period.until
-        answers = self._records.fetch_events(
+        answers = self._host_records.fetch_events(
             self._selectors_by_host, dict.fromkeys(self._selectors_by_host, since), count, until=until
         )
-        self._records.report_silent_hosts(self._selectors_by_host, answers)
-        self._answered_at = dict.fromkeys(self._selectors_by_host, time.monotonic())
+        self._host_records.report_unresponsive_hosts(self._selectors_by_host, answers)
+        self._last_answered_at_by_host = dict.fromkeys(self._selectors_by_host, time.monotonic())
         warnings = [f"there are older events on {host} itself" for host, reply in answers.items() if reply.is_cut]
         # A host of an earlier version does not know the end of the period.
         others = [host_event for host_event in _extract_events(answers) if period.contains(host_event.event.at)]
         self._recent_remote_events = dict.fromkeys(others)
-        found = _sort_by_time([*self._read_local(since=since, until=until, count=count), *others])
+        found = _sort_by_time([*self._read_local_events(since=since, until=until, count=count), *others])
         self.warnings = (*warnings, *(() if found else self._suggest_names()))
         return found if count is None else found[max(0, len(found) - count) :]
 
@@ -115,36 +115,36 @@ class ClusterEventReader:
         selectors = self._selectors_by_host.get(host_event.host)
         return selectors is not None and bool(filter_events([host_event.event], selectors))
 
-    def compute_complete_until(self) -> dict[str, float]:
+    def compute_watermarks_by_host(self) -> dict[str, float]:
         """Return each host's watermark, the time before which all its events have been returned.
 
         The times are in seconds since the epoch.
         """
         ago = time.monotonic() - time.time()
-        return {host: at - ago - MAX_EVENT_DELAY_S for host, at in self._answered_at.items()}
+        return {host: at - ago - MAX_EVENT_DELAY_S for host, at in self._last_answered_at_by_host.items()}
 
-    def read_new(self) -> list[HostEvent]:
+    def read_new_events(self) -> list[HostEvent]:
         """Return the events that were not returned yet, the oldest first."""
-        return _sort_by_time([*self.read_new_local(), *self.fetch_new_remote()])
+        return _sort_by_time([*self.read_new_local_events(), *self.fetch_new_remote_events()])
 
-    def read_new_local(self, changed: Collection[Path] = ()) -> list[HostEvent]:
+    def read_new_local_events(self, changed: Collection[Path] = ()) -> list[HostEvent]:
         """Return the new events of this host.
 
         Args:
             changed: of `list_watched_paths`, those that have changed since the last call. It is empty if this is not
                 known.
         """
-        self._answered_at[self._records.own_host] = time.monotonic()
-        return self._read_local(among=() if self._log_directory in changed else changed)
+        self._last_answered_at_by_host[self._host_records.own_host] = time.monotonic()
+        return self._read_local_events(among=() if self._log_directory in changed else changed)
 
-    def fetch_new_remote(self) -> list[HostEvent]:
+    def fetch_new_remote_events(self) -> list[HostEvent]:
         """Ask the other hosts for their new events."""
-        since, asked_at = self.compute_complete_until(), time.monotonic()
+        since, asked_at = self.compute_watermarks_by_host(), time.monotonic()
         answers: dict[str, EventsReply] = {}
         # The cluster replaces its actors while members keep running.
         with suppress(NotRunningError):
-            answers = self._records.fetch_events(self._selectors_by_host, since)
-        self._answered_at |= dict.fromkeys(answers, asked_at)
+            answers = self._host_records.fetch_events(self._selectors_by_host, since)
+        self._last_answered_at_by_host |= dict.fromkeys(answers, asked_at)
         others = [host_event for host_event in _extract_events(answers) if host_event not in self._recent_remote_events]
         self._recent_remote_events = {
             host_event: None
@@ -153,7 +153,7 @@ class ClusterEventReader:
         }
         return _sort_by_time(others)
 
-    def _read_local(
+    def _read_local_events(
         self,
         *,
         since: float = 0.0,
@@ -161,7 +161,7 @@ class ClusterEventReader:
         count: int | None = None,
         among: Collection[Path] = (),
     ) -> list[HostEvent]:
-        own = self._records.own_host
+        own = self._host_records.own_host
         if own not in self._selectors_by_host:
             return []
         selectors, found = self._selectors_by_host[own], list[Event]()
@@ -171,7 +171,7 @@ class ClusterEventReader:
                 selectors, since=since, until=until, count=count, changed_rings=rings
             )
         if self._group_events.path in among or not among:
-            found += self._group_events.read_new(selectors, since=since, until=until, count=count)
+            found += self._group_events.read_new_events(selectors, since=since, until=until, count=count)
         return [HostEvent(host=own, event=event) for event in found]
 
 

@@ -6,27 +6,27 @@ from collections.abc import Sequence
 from itertools import islice
 from pathlib import Path
 
-from quaestor_actors.adapters.records.event_log import EventFollower, filter_events, parse_event
+from quaestor_actors.adapters.records.event_log import EventLogReader, filter_events, parse_event
 from quaestor_actors.core.event import Event
 from quaestor_actors.operations.queries.peers import get_daemon_directory
 
 EVENTS_FILE_NAME = "events.jsonl"
 
 
-class GroupEvents:
-    """Reads new events of groups from the peers daemon's event file, as `ClusterEvents` does for a cluster."""
+class GroupEventReader:
+    """Reads new events of groups from the peers daemon's event file, as `ClusterEventReader` does for a cluster."""
 
     def __init__(self) -> None:
         """Create a reader that starts at the oldest event."""
         self.path = Path(get_daemon_directory()) / EVENTS_FILE_NAME
-        self._follower = EventFollower(self.path)
+        self._follower = EventLogReader(self.path)
 
     @property
-    def exists(self) -> bool:
+    def has_event_file(self) -> bool:
         """Whether the groups' event file exists, which means that a service here has once joined a group."""
         return self.path.exists()
 
-    def read_new(
+    def read_new_events(
         self,
         selectors: Sequence[str] = (),
         *,
@@ -36,7 +36,7 @@ class GroupEvents:
     ) -> list[Event]:
         """Return the group events that were added since the last call.
 
-        See `ClusterEvents.read_new_events` for the arguments.
+        See `ClusterEventReader.read_new_events` for the arguments.
         """
         newest = (
             event for line in reversed(self._follower.read_new_lines()) if (event := parse_event(line)) is not None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import grpc
 
-from quaestor_actors.operations.queries.server_access import ConnectionOptions
+from quaestor_actors.operations.queries.server_access import GrpcConnectionOptions
 from quaestor_actors.operations.views.text import escape_unprintable
 
 _MAX_MESSAGE_CHARS = 200
@@ -24,7 +24,7 @@ The first substring that matches is used.
 """
 
 
-def explain_rpc_error(error: grpc.RpcError, *, address: str, access: ConnectionOptions, service: str) -> str:
+def explain_rpc_error(error: grpc.RpcError, *, address: str, access: GrpcConnectionOptions, service: str) -> str:
     """Return the cause of a failed call, and the remedy.
 
     Args:
@@ -54,7 +54,7 @@ def shorten_message(details: str) -> str:
     return text if len(text) <= _MAX_MESSAGE_CHARS else f"{text[:_MAX_MESSAGE_CHARS]}..."
 
 
-def _explain_connection_error(details: str, access: ConnectionOptions) -> str:
+def _explain_connection_error(details: str, access: GrpcConnectionOptions) -> str:
     for sign, known in _EXPLANATIONS_BY_SUBSTRING.items():
         if sign in details:
             return known

@@ -31,7 +31,7 @@ def read_history(logs: Path) -> ConfigurationHistory:
     return HistoryStore(logs / HISTORY_DIRECTORY_NAME).read()
 
 
-def require_entry(history: ConfigurationHistory, number: int) -> HistoryEntry:
+def require_history_entry(history: ConfigurationHistory, number: int) -> HistoryEntry:
     """Return the history entry with this number.
 
     Raises:
@@ -54,9 +54,9 @@ def require_previous_good_entry(history: ConfigurationHistory) -> HistoryEntry:
     Raises:
         ConflictError: there is none.
     """
-    if history.previous_good is None:
+    if history.previous_good_entry is None:
         raise ConflictError("there is no good configuration before the current one; `quaestor history` lists them all")
-    return history.previous_good
+    return history.previous_good_entry
 
 
 def list_changed_files(configuration: Configuration) -> tuple[str, ...]:

@@ -79,5 +79,5 @@ class HostRecords:
         """
         return {}
 
-    def report_silent_hosts(self, asked_hosts: Iterable[str], answers: Iterable[str]) -> None:
+    def report_unresponsive_hosts(self, asked_hosts: Iterable[str], answers: Iterable[str]) -> None:
         """Emit a remark for the other hosts that did not answer."""

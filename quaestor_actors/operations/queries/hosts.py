@@ -19,8 +19,8 @@ from typing import Any, TypeVar
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.view import HostView, TreeView
 from quaestor_actors.adapters.records import refused_configuration, runtime_directory
-from quaestor_actors.adapters.records.runtime_directory import SystemRecord
-from quaestor_actors.core.states import HostPresence
+from quaestor_actors.adapters.records.runtime_directory import ActorSystemRecord
+from quaestor_actors.core.states import HostConnectionState
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.remarks import emit_remark
@@ -28,9 +28,9 @@ from quaestor_actors.operations.views.status import ClusterStatus
 from quaestor_actors.transport import settings
 from quaestor_actors.transport.actor_system import ActorSystemConnection, attach
 from quaestor_actors.transport.running_clusters import (
-    find_own_cluster,
+    find_cluster_of_user,
     format_launch_command,
-    is_alive,
+    is_cluster_alive,
     load_cluster_cookie,
     require_system_record,
 )
@@ -42,7 +42,7 @@ On a single machine it is the only host.
 """
 
 ANSWER_TIMEOUT_S = 3.0
-REPLACEMENT_TIMEOUT_S = 3.0
+ACTOR_RESTART_TIMEOUT_S = 3.0
 """The seconds that a command waits for the restart of the actor that tracks the other hosts."""
 POLL_INTERVAL_S = 0.1
 LIVENESS_CHECK_INTERVAL_S = 0.25
@@ -75,7 +75,7 @@ def find_running_cluster(name: str | None) -> Path:
         NotRunningError: no cluster runs, or not the named one.
         OperationError: several clusters run, and the command names none.
     """
-    return find_own_cluster(os.environ, name)
+    return find_cluster_of_user(os.environ, name)
 
 
 def read_own_host_name(directory: Path) -> str:
@@ -88,7 +88,7 @@ def read_own_host_name(directory: Path) -> str:
 
 
 @contextlib.contextmanager
-def connect_to_cluster(directory: Path) -> Iterator[tuple[ActorSystemConnection, SystemRecord]]:
+def connect_to_cluster(directory: Path) -> Iterator[tuple[ActorSystemConnection, ActorSystemRecord]]:
     """Connect to a running cluster's actor system, and yield the connection and the system record.
 
     The record has the root's address.
@@ -98,7 +98,7 @@ def connect_to_cluster(directory: Path) -> Iterator[tuple[ActorSystemConnection,
     """
     record = require_system_record(directory)
     settings.configure(
-        cookie=load_cluster_cookie(directory, record), interface=settings.Interface(address=record.address)
+        cookie=load_cluster_cookie(directory, record), interface=settings.NetworkInterface(address=record.address)
     )
     connection = ActorSystemConnection(attach(record.admin_port))
     try:
@@ -135,7 +135,7 @@ def ask_root(
             reply = connection.receive(min(left_s, LIVENESS_CHECK_INTERVAL_S))
             if isinstance(reply, reply_type) and getattr(reply, "request_id", "") == request_id:
                 return reply
-            if reply is None and (require_system_record(directory) != record or not is_alive(directory)):
+            if reply is None and (require_system_record(directory) != record or not is_cluster_alive(directory)):
                 raise NotRunningError(
                     f"the actors of {directory.name!r} have ended meanwhile, or were replaced; try again"
                 )
@@ -174,7 +174,7 @@ def ask_hosts(
     """
     may_concern_others = isinstance(requests, WireMessage) or THIS_HOST not in requests
     if may_concern_others and read_own_host_name(directory):
-        return _ask_through_root(directory, requests, others_timeout_s)
+        return _ask_hosts_through_root(directory, requests, others_timeout_s)
     return _ask_this_host(
         directory, [requests] if isinstance(requests, WireMessage) else list(requests.values()), timeout_s
     )
@@ -205,7 +205,7 @@ def _build_local_host_view(tree: TreeView | None) -> HostView:
     return HostView(
         name=THIS_HOST,
         address="",
-        state=HostPresence.HERE.value,
+        state=HostConnectionState.HERE.value,
         since=now,
         reason="",
         tree=tree,
@@ -214,17 +214,17 @@ def _build_local_host_view(tree: TreeView | None) -> HostView:
     )
 
 
-def _ask_through_root(
+def _ask_hosts_through_root(
     directory: Path, requests: WireMessage | Mapping[str, Any], hosts_timeout_s: float | None
 ) -> tuple[dict[str, HostView], dict[str, Any]]:
     """Have this host's root forward the requests to the hosts, and return their views and replies."""
     # A cluster on one machine does not need this.
-    from quaestor_actors.actors.messages.hosts import EVERY_HOST, HOST_TIMEOUT_S, HostsReply, HostsRequest
+    from quaestor_actors.actors.messages.hosts import ALL_HOSTS_WILDCARD, HOST_REPLY_TIMEOUT_S, HostsReply, HostsRequest
 
-    hosts_timeout_s = HOST_TIMEOUT_S if hosts_timeout_s is None else hosts_timeout_s
-    timeout_s = hosts_timeout_s + ANSWER_TIMEOUT_S - HOST_TIMEOUT_S
-    wanted = tuple(({EVERY_HOST: requests} if isinstance(requests, WireMessage) else requests).items())
-    give_up_at = time.monotonic() + REPLACEMENT_TIMEOUT_S
+    hosts_timeout_s = HOST_REPLY_TIMEOUT_S if hosts_timeout_s is None else hosts_timeout_s
+    timeout_s = hosts_timeout_s + ANSWER_TIMEOUT_S - HOST_REPLY_TIMEOUT_S
+    wanted = tuple(({ALL_HOSTS_WILDCARD: requests} if isinstance(requests, WireMessage) else requests).items())
+    give_up_at = time.monotonic() + ACTOR_RESTART_TIMEOUT_S
     while True:
         reply = ask_root(
             directory,
@@ -271,7 +271,7 @@ def fetch_cluster_status(directory: Path) -> ClusterStatus:
     Raises:
         NotRunningError: the cluster has stopped, or does not answer.
     """
-    give_up_at = time.monotonic() + REPLACEMENT_TIMEOUT_S
+    give_up_at = time.monotonic() + ACTOR_RESTART_TIMEOUT_S
     while True:
         try:
             return fetch_status_of_all_hosts(directory)
@@ -331,7 +331,7 @@ def _build_cluster_status(directory: Path, hosts: Mapping[str, HostView], own: s
         now=time.time(),
         own_host=own,
         hosts=tuple(hosts.values()) if own else (),
-        config_errors=refused_configuration.read_refusal(directory),
+        config_errors=refused_configuration.read_configuration_refusal(directory),
     )
 
 
@@ -345,5 +345,5 @@ def index_hosts_by_name(status: ClusterStatus) -> dict[str, HostView]:
 
 def explain_unreachable_host(host: HostView) -> str:
     """Return a message fragment that names an unreachable host and says why it cannot be reached."""
-    state = "" if host.state == HostPresence.JOINED else f" is {host.state}"
+    state = "" if host.state == HostConnectionState.JOINED else f" is {host.state}"
     return f"{host.name}, which{state or ' is there'}: {host.reason}"

@@ -19,10 +19,10 @@ def fetch_status_with_loads(directory: Path) -> ClusterStatus:
     Raises:
         NotRunningError: the cluster has stopped, or does not answer.
     """
-    return add_loads(directory, fetch_cluster_status(directory))
+    return add_member_loads(directory, fetch_cluster_status(directory))
 
 
-def add_loads(directory: Path, status: ClusterStatus) -> ClusterStatus:
+def add_member_loads(directory: Path, status: ClusterStatus) -> ClusterStatus:
     """Return a cluster status with the members' loads added, flagged as incomplete if a balancer is silent."""
     # A silent host has delayed the command once already.
     trees = {

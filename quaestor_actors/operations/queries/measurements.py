@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 from quaestor_actors.adapters.machine.proc_stat import read_small_file
-from quaestor_actors.adapters.members.session_usage import UsageMeter
+from quaestor_actors.adapters.members.session_usage import SessionUsageMeter
 from quaestor_actors.operations.views.status import ClusterStatus
 from quaestor_actors.operations.views.top import MachineLoad, TopMeasurements
 
@@ -15,7 +15,7 @@ class UsageSampler:
 
     def __init__(self) -> None:
         """Create a sampler that has no baseline measurement yet."""
-        self._meter = UsageMeter()
+        self._meter = SessionUsageMeter()
 
     def record_baseline(self, status: ClusterStatus) -> None:
         """Record the CPU time of the members, for the next measurement."""
@@ -23,7 +23,9 @@ class UsageSampler:
 
     def measure(self, status: ClusterStatus) -> TopMeasurements:
         """Measure the resource usage of this host's members, and the machine's load."""
-        return TopMeasurements(usages=self._meter.measure(_list_local_pids(status)), machine=_measure_machine_load())
+        return TopMeasurements(
+            usage_by_pid=self._meter.measure(_list_local_pids(status)), machine=_measure_machine_load()
+        )
 
 
 def _list_local_pids(status: ClusterStatus) -> list[int]:
@@ -32,7 +34,7 @@ def _list_local_pids(status: ClusterStatus) -> list[int]:
 
 def _measure_machine_load() -> MachineLoad:
     return MachineLoad(
-        load_average=os.getloadavg()[0], processors=os.cpu_count() or 1, memory_percent=_read_memory_percent()
+        load_average=os.getloadavg()[0], cpu_count=os.cpu_count() or 1, memory_percent=_read_memory_percent()
     )
 
 

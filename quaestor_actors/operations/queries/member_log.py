@@ -6,7 +6,7 @@ import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from quaestor_actors.actors.hosts.record_replies import answer_request
+from quaestor_actors.actors.hosts.record_replies import answer_events_or_output_request
 from quaestor_actors.actors.messages.records import OutputReply, OutputRequest
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.queries.hosts import ask_hosts, find_running_cluster
@@ -45,7 +45,9 @@ class MemberLogReader:
             asked_at=time.time(),
         )
         reply = (
-            self._ask_remote_host(request) if self.host else answer_request(find_log_directory(self.cluster), request)
+            self._ask_remote_host(request)
+            if self.host
+            else answer_events_or_output_request(find_log_directory(self.cluster), request)
         )
         if not isinstance(reply, OutputReply):
             raise NotRunningError(f"the host {self.host} does not answer")

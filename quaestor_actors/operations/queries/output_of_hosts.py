@@ -13,14 +13,14 @@ from operator import itemgetter
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from quaestor_actors.adapters.output.log_parts import MAX_LINE_BYTES, LineQuery, read_lines_in_order
-from quaestor_actors.adapters.output.member_output import MAX_READ_BYTES, OutputFollower, OutputPosition, find_log_paths
+from quaestor_actors.adapters.output.log_parts import MAX_LINE_BYTES, LogLineQuery, read_lines_in_order
+from quaestor_actors.adapters.output.member_output import MAX_READ_BYTES, LogTailReader, OutputPosition, find_log_paths
 from quaestor_actors.core.hosts.near_names import format_name_list, suggest_names
 from quaestor_actors.core.hosts.selector import qualify_with_host, select_members, split_selector
 from quaestor_actors.errors import ConflictError, NotRunningError
 from quaestor_actors.operations.periods import UNLIMITED_PERIOD, Period
 from quaestor_actors.operations.queries.host_records import HostRecords
-from quaestor_actors.operations.queries.records import HOSTS_POLL_INTERVAL_S, POLL_INTERVAL_S, is_cluster_running
+from quaestor_actors.operations.queries.records import MULTI_HOST_POLL_INTERVAL_S, POLL_INTERVAL_S, is_cluster_running
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.views.text import format_timestamp
 
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.listings import LogLineFields
 
 DEFAULT_LINE_COUNT = 100
-UNSELECTED_LINE_COUNT = 10
+LINE_COUNT_WITHOUT_SELECTOR = 10
 """The default number of lines of each member if the user selects no member."""
 _MIN_BUFFER_BYTES, _MAX_BUFFER_BYTES, _TOTAL_BUFFER_BYTES = 4096, 65536, 2 << 20
 """The buffer sizes for merging logs: the minimum and maximum for each log, and the total for all logs."""
@@ -52,10 +52,10 @@ def choose_default_line_count(selectors: Sequence[str], period: Period) -> int |
     """Return the default number of log lines to show for each member, or None for all lines."""
     if period:
         return None
-    return DEFAULT_LINE_COUNT if selectors else UNSELECTED_LINE_COUNT
+    return DEFAULT_LINE_COUNT if selectors else LINE_COUNT_WITHOUT_SELECTOR
 
 
-class ClusterOutputReader:
+class AllHostsOutputReader:
     """Reads the output of the selected members on all hosts."""
 
     def __init__(
@@ -86,7 +86,7 @@ class ClusterOutputReader:
             NotRunningError: this host's root has ended, or does not answer.
         """
         selected = selectors or _ALL_MEMBERS
-        self._cluster, self._records, self._count, self._period = logs.name, records, count, period
+        self._cluster, self._host_records, self._count, self._period = logs.name, records, count, period
         self._resume_positions = positions
         known: dict[str, dict[str, OutputPosition]] = {host: {} for host in records.host_names}
         for name, position in (positions or {}).items():
@@ -96,26 +96,26 @@ class ClusterOutputReader:
         replies = records.fetch_output(by_host, count=count, period=period, positions=known)
         self.local_files = _find_local_files(logs, records, selected, replies, optional_selectors)
         """The log files of the selected members on this host, by member name."""
-        records.report_silent_hosts(by_host, replies)
+        records.report_unresponsive_hosts(by_host, replies)
         self._remote_outputs = {host: _index_outputs_by_member(host, reply) for host, reply in replies.items()}
         self.remote_positions = {
             host: {output.member: output.position for output in outputs.values()}
             for host, outputs in self._remote_outputs.items()
         }
         """The position after the last returned line of each member on other hosts, by host."""
-        self._followers: dict[str, OutputFollower] = {}
+        self._followers: dict[str, LogTailReader] = {}
         self.has_other_hosts = records.has_other_hosts
-        self.poll_interval_s = HOSTS_POLL_INTERVAL_S if records.has_other_hosts else POLL_INTERVAL_S
+        self.poll_interval_s = MULTI_HOST_POLL_INTERVAL_S if records.has_other_hosts else POLL_INTERVAL_S
 
     @property
     def members(self) -> list[str]:
         """The names of all members, in the order of their hosts."""
         found = {host: list(outputs) for host, outputs in self._remote_outputs.items()} | {
-            self._records.own_host: list(self.local_files)
+            self._host_records.own_host: list(self.local_files)
         }
-        return [name for host in self._records.host_names for name in found.get(host, ())]
+        return [name for host in self._host_records.host_names for name in found.get(host, ())]
 
-    def read_newest(
+    def read_newest_lines(
         self, *, has_times: bool, is_following: bool = False, max_line_bytes: int = MAX_LINE_BYTES
     ) -> Iterable[OutputLines]:
         """Return the most recent log lines of all selected members, sorted by time.
@@ -129,12 +129,12 @@ class ClusterOutputReader:
             known = self._resume_positions
             at_once = min(max_line_bytes, MAX_READ_BYTES)
             self._followers = {
-                member: OutputFollower(
+                member: LogTailReader(
                     path, None if known is None else known.get(member, _START_POSITION), max_read_bytes=at_once
                 )
                 for member, path in self.local_files.items()
             }
-        wanted = LineQuery(
+        wanted = LogLineQuery(
             count=self._count,
             since=self._period.since,
             until=self._period.until,
@@ -146,9 +146,11 @@ class ClusterOutputReader:
             ),
         )
         found: list[Iterable[OutputLines]] = []
-        for host in self._records.host_names:
+        for host in self._host_records.host_names:
             for member, path in (
-                self.local_files.items() if host == self._records.own_host and self._resume_positions is None else ()
+                self.local_files.items()
+                if host == self._host_records.own_host and self._resume_positions is None
+                else ()
             ):
                 end = self._followers[member].start_offset if is_following else None
                 lines = _read_local_lines(member, path, replace(wanted, end=end))
@@ -161,12 +163,12 @@ class ClusterOutputReader:
         _raise_open_file_limit(len(self.local_files))
         return merge_by_time(found)
 
-    def read_new(self) -> Iterator[OutputLines]:
+    def read_new_lines(self) -> Iterator[OutputLines]:
         """Yield the lines that were not returned yet."""
-        yield from self.read_new_local(self.local_files)
-        yield from self.fetch_new_remote()
+        yield from self.read_new_local_lines(self.local_files)
+        yield from self.fetch_new_remote_lines()
 
-    def read_new_local(self, members: Iterable[str]) -> Iterator[OutputLines]:
+    def read_new_local_lines(self, members: Iterable[str]) -> Iterator[OutputLines]:
         """Yield the new lines of members on this host."""
         for member in members:
             follower = self._followers[member]
@@ -174,15 +176,15 @@ class ClusterOutputReader:
             if follower.has_missed_lines:
                 emit_remark(f"lines of {member} are missing here: they were rotated away before they could be sent")
             if texts:
-                yield OutputLines(member, follower.written_at, texts)
+                yield OutputLines(member, follower.last_write_at, texts)
 
-    def fetch_new_remote(self) -> Iterator[OutputLines]:
+    def fetch_new_remote_lines(self) -> Iterator[OutputLines]:
         """Ask the other hosts, and yield the new lines of their members."""
         # The cluster replaces its actors while members keep running.
         with suppress(NotRunningError):
-            yield from self.consume_replies(fetch_output_after(self._records, self.remote_positions))
+            yield from self.extract_lines_from_replies(fetch_output_after(self._host_records, self.remote_positions))
 
-    def consume_replies(self, replies: Mapping[str, OutputReply]) -> Iterator[OutputLines]:
+    def extract_lines_from_replies(self, replies: Mapping[str, OutputReply]) -> Iterator[OutputLines]:
         """Yield this reader's log lines from other hosts' replies, and advance its positions.
 
         The replies may have been requested for several readers.
@@ -196,7 +198,7 @@ class ClusterOutputReader:
     @property
     def members_with_backlog(self) -> list[str]:
         """The members on this host whose logs still have unread lines after `read_new_lines`."""
-        return [member for member, follower in self._followers.items() if follower.is_behind]
+        return [member for member, follower in self._followers.items() if follower.has_unread_output]
 
     @property
     def members_in_rotation(self) -> list[str]:
@@ -230,7 +232,7 @@ def _raise_open_file_limit(members: int) -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
 
 
-def _read_local_lines(member: str, path: Path, wanted: LineQuery) -> Iterator[OutputLines]:
+def _read_local_lines(member: str, path: Path, wanted: LogLineQuery) -> Iterator[OutputLines]:
     return (OutputLines(member, at, texts) for at, texts in read_lines_in_order(path, wanted))
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from quaestor_actors.adapters.records.event_log import ClusterEvents
+from quaestor_actors.adapters.records.event_log import ClusterEventReader
 from quaestor_actors.core.event import EventKind
 from quaestor_actors.core.states import (
     ClusterPhase,
@@ -35,7 +35,7 @@ def describe_last_shutdown(name: str | None) -> str:
         directory = find_log_directory(name)
     except QuaestorError:
         return ""
-    events = ClusterEvents(directory).read_new_events(count=_LAST_EVENT_COUNT)
+    events = ClusterEventReader(directory).read_new_events(count=_LAST_EVENT_COUNT)
     own = [event for event in events if event.kind is EventKind.CLUSTER]
     if not own:
         return ""

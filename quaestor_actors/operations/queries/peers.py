@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
-from quaestor_actors.util.peers_directory import SOCKET_NAME, find_peers_directory
+from quaestor_actors.util.peers_directory import CONTROL_SOCKET_NAME, find_peers_directory
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.protocol import DaemonMessage, FailureKind, ServiceMessage
+    from quaestor_actors.cluster.protocol import FailureKind, MessageFromDaemon, MessageToDaemon
     from quaestor_actors.cluster.snapshot import DaemonSnapshot
     from quaestor_actors.operations.views.peers import GroupView
 
@@ -87,10 +87,10 @@ def hand_over_leadership(group: str, to: str | None) -> str | None:
     raise ConflictError(f"{reason} (`quaestor peers` shows the groups here)")
 
 
-def _ask_daemon(question: ServiceMessage, timeout_s: float) -> DaemonMessage | None:
+def _ask_daemon(question: MessageToDaemon, timeout_s: float) -> MessageFromDaemon | None:
     place = get_daemon_directory()
     try:
-        os.lstat(f"{place}/{SOCKET_NAME}")
+        os.lstat(f"{place}/{CONTROL_SOCKET_NAME}")
         # `quaestor status` does not need this import while no daemon runs.
         from quaestor_actors.cluster import control_socket
 

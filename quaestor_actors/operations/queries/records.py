@@ -11,16 +11,16 @@ from pathlib import Path
 
 from quaestor_actors.adapters.machine import remote_disks
 from quaestor_actors.adapters.records import runtime_directory
-from quaestor_actors.adapters.records.launchers import STANDALONE_BALANCER_NAME
+from quaestor_actors.adapters.records.launchers import STANDALONE_BALANCER_PATTERN
 from quaestor_actors.core.hosts.near_names import format_name_list
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.queries.host_records import HostRecords
-from quaestor_actors.transport.running_clusters import find_own_cluster, get_owner_name, require_system_record
+from quaestor_actors.transport.running_clusters import find_cluster_of_user, get_owner_name, require_system_record
 from quaestor_actors.util.bounded import UnresponsiveError
 
 POLL_INTERVAL_S = 0.25
 """The seconds between two polls for new events or output with `--follow`."""
-HOSTS_POLL_INTERVAL_S = 0.5
+MULTI_HOST_POLL_INTERVAL_S = 0.5
 """The seconds between two polls for new events or output in a cluster with several hosts."""
 
 
@@ -35,14 +35,14 @@ def find_log_directory(name: str | None) -> Path:
         OperationError: several clusters run, or only another user can read the logs.
     """
     with contextlib.suppress(NotRunningError):
-        return require_log_directory(find_own_cluster(os.environ, name))
+        return require_log_directory(find_cluster_of_user(os.environ, name))
     if name is not None:
         directory = runtime_directory.find_default_log_directory(os.environ, name)
         remote_disks.require_responsive_disk(directory)
         if not directory.is_dir():
             raise NotRunningError(f"no cluster {name!r} has left logs here (looked in {directory.parent})")
         if not os.access(directory, os.R_OK | os.X_OK):
-            raise _build_foreign_logs_error(directory)
+            raise _build_unreadable_logs_error(directory)
         return directory
     base = runtime_directory.find_default_log_directory(os.environ, "any").parent
     names = _list_clusters_latest_first(base)
@@ -58,16 +58,16 @@ def require_log_directory(directory: Path) -> Path:
         UnresponsiveError: the directory does not respond.
     """
     logs = runtime_directory.find_log_directory(os.environ, directory)
-    if read_logs_error(directory) == str(UnresponsiveError(logs)):
+    if read_log_write_error(directory) == str(UnresponsiveError(logs)):
         raise UnresponsiveError(logs)
     remote_disks.require_responsive_disk(logs)
     return logs
 
 
-def read_logs_error(directory: Path) -> str:
+def read_log_write_error(directory: Path) -> str:
     """Return why a cluster's launcher cannot write its logs on another disk, or an empty string if it can."""
     try:
-        error_text = os.fsdecode((directory / runtime_directory.LOGS_ERROR_NAME).read_bytes())
+        error_text = os.fsdecode((directory / runtime_directory.LOG_DIRECTORY_ERROR_FILE_NAME).read_bytes())
     except OSError:
         return ""
     return "" if runtime_directory.find_launcher_pid(directory) is None else error_text
@@ -99,24 +99,24 @@ def _list_clusters_latest_first(base: Path) -> list[str]:
     except (FileNotFoundError, NotADirectoryError):
         return []
     except PermissionError as error:
-        raise _build_foreign_logs_error(base) from error
+        raise _build_unreadable_logs_error(base) from error
     readable = [each for each in directories if os.access(each, os.R_OK | os.X_OK)]
     if directories and not readable:
-        raise _build_foreign_logs_error(directories[0])
+        raise _build_unreadable_logs_error(directories[0])
     rings = {each.name: [ring.stat().st_mtime for ring in each.glob("*.events")] for each in readable}
     names = sorted((name for name, times in rings.items() if times), key=lambda name: max(rings[name]), reverse=True)
     # A balancer that runs alone is meant only if there is nothing else.
-    return sorted(names, key=lambda name: STANDALONE_BALANCER_NAME.fullmatch(name) is not None)
+    return sorted(names, key=lambda name: STANDALONE_BALANCER_PATTERN.fullmatch(name) is not None)
 
 
-def _build_foreign_logs_error(directory: Path) -> OperationError:
+def _build_unreadable_logs_error(directory: Path) -> OperationError:
     return OperationError(f"the logs in {directory} are {get_owner_name(directory)}'s: ask as that user")
 
 
 def is_cluster_running(cluster: str) -> bool:
     """Return whether a cluster runs here, so that its supervisors manage the logs."""
     try:
-        find_own_cluster(os.environ, cluster)
+        find_cluster_of_user(os.environ, cluster)
     except NotRunningError:
         return False
     return True
@@ -129,7 +129,7 @@ def open_host_records_by_name(cluster: str) -> HostRecords:
         NotRunningError: the cluster runs on several hosts, and the root of this one does not answer.
     """
     try:
-        directory = find_own_cluster(os.environ, cluster)
+        directory = find_cluster_of_user(os.environ, cluster)
         require_system_record(directory)
     except NotRunningError:
         return HostRecords()

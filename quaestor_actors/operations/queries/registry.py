@@ -8,7 +8,7 @@ from quaestor_actors.actors.messages.operator import RegistryReply, RegistryRequ
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.view import RegistryView
 from quaestor_actors.operations.queries.hosts import ask_root
-from quaestor_actors.operations.views.registry import RegistryContents, convert_registration_view, sort_entries
+from quaestor_actors.operations.views.registry import RegistryContents, sort_entries, to_registry_entry
 
 CONTENTS_TIMEOUT_S = 30.0
 """The seconds to wait for the registry's contents.
@@ -33,7 +33,7 @@ def fetch_registry_contents(directory: Path) -> RegistryContents:
     )
     return RegistryContents(
         source=f"cluster {directory.name}",
-        entries=sort_entries(convert_registration_view(view) for view in reply.registrations),
+        entries=sort_entries(to_registry_entry(view) for view in reply.registrations),
         has_leases=False,
     )
 

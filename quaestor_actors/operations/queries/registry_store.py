@@ -102,27 +102,27 @@ async def _query_with_retries(
     return None
 
 
-async def read_contents(store: Store) -> RegistryContents:
+async def read_registry_contents(store: Store) -> RegistryContents:
     """Return all entries of the registry in an etcd store, with their owners and leases."""
     listing = await store.range(location_key.PREFIX)
-    owners, leases = await asyncio.gather(read_owners(store), _read_leases(store, listing))
+    owners, leases = await asyncio.gather(read_lease_owners(store), _read_leases(store, listing))
     entries = []
     for stored in listing.entries:
         state = leases.get(stored.lease)
         # The lease has ended meanwhile, and its entries with it.
         if state is None and stored.lease != NO_LEASE:
             continue
-        if (entry := parse_stored_entry(stored, owners, _to_lease_remainder(state))) is not None:
+        if (entry := parse_stored_entry(stored, owners, _to_remaining_lease(state))) is not None:
             entries.append(entry)
     return RegistryContents(
         source=f"etcd at {store.address}",
         entries=sort_entries(entries),
-        foreign_keys=_list_foreign_keys(listing),
+        foreign_keys=_list_non_location_keys(listing),
         has_leases=True,
     )
 
 
-async def read_owners(store: Store) -> dict[int, LeaseOwner]:
+async def read_lease_owners(store: Store) -> dict[int, LeaseOwner]:
     """Return the owner of each lease."""
     owners: dict[int, LeaseOwner] = {}
     # A user of etcd who may read only locations sees no owners.
@@ -148,13 +148,13 @@ async def _read_lease(store: Store, lease: int) -> LeaseState | None:
         return None
 
 
-def _to_lease_remainder(state: LeaseState | None) -> RemainingLease | None:
+def _to_remaining_lease(state: LeaseState | None) -> RemainingLease | None:
     if state is None:
         return None
     return RemainingLease(lease=state.lease, left_s=state.remaining_s, ttl_s=state.ttl_s)
 
 
-def _list_foreign_keys(listing: Listing) -> tuple[str, ...]:
+def _list_non_location_keys(listing: Listing) -> tuple[str, ...]:
     return tuple(stored.key for stored in listing.entries if location_key.parse_location_key(stored.key) is None)
 
 
@@ -171,12 +171,12 @@ class RemovalTarget:
     """The entry's name as shown in messages."""
 
 
-def build_key_target(key: str) -> RemovalTarget:
+def build_removal_target_for_key(key: str) -> RemovalTarget:
     """Return a removal target for exactly this etcd key, even if it is not a location's key."""
     return RemovalTarget(keys=(key,), name=f"the key {escape_unprintable(key)}")
 
 
-def build_location_target(location: Location, *, use_tls: bool | None) -> RemovalTarget:
+def build_removal_target_for_location(location: Location, *, use_tls: bool | None) -> RemovalTarget:
     """Return a removal target for a service location.
 
     If `use_tls` is None, the target matches the location with or without TLS.
@@ -191,7 +191,7 @@ def build_location_target(location: Location, *, use_tls: bool | None) -> Remova
     return RemovalTarget(keys=(location_key.build_location_key(chosen),), name=format_location(chosen))
 
 
-async def find_entries(store: Store, target: RemovalTarget) -> tuple[KeyValue, ...]:
+async def find_entries_to_remove(store: Store, target: RemovalTarget) -> tuple[KeyValue, ...]:
     """Return the etcd entries whose keys match a removal target."""
     listing = await store.range(target.keys[0])
     return tuple(entry for entry in listing.entries if entry.key in target.keys)
@@ -231,7 +231,7 @@ async def _refuse_if_lease_alive(store: Store, entry: KeyValue) -> None:
         await store.lease_state(entry.lease)
     except LeaseNotFoundError:
         return
-    owner, _ = find_lease_owner(entry.lease, await read_owners(store))
+    owner, _ = find_lease_owner(entry.lease, await read_lease_owners(store))
     keeper = "an unknown owner" if owner == UNKNOWN_OWNER else escape_unprintable(owner)
     raise ConflictError(
         f"{keeper} keeps it registered and would write it again: stop the member instead, or use --force to remove it "

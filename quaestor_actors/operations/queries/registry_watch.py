@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NoReturn
 
-from quaestor_actors.adapters.etcd.store_thread import RequestPerformer, receive_event
+from quaestor_actors.adapters.etcd.store_thread import StoreRequestExecutor, receive_event
 from quaestor_actors.core import follower
 from quaestor_actors.core.registry import location_key
 from quaestor_actors.core.registry.owner_record import LeaseOwner
@@ -22,15 +22,15 @@ from quaestor_actors.core.store import (
     StoreUnavailableError,
     WatchBatch,
 )
-from quaestor_actors.core.store_requests import ClockAdvanced, FollowingFailed
+from quaestor_actors.core.store_requests import ClockAdvanced, ListOrWatchFailed
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.queries.outage import OutageReporter, Reporter
-from quaestor_actors.operations.queries.registry_store import read_owners
+from quaestor_actors.operations.queries.registry_store import read_lease_owners
 from quaestor_actors.operations.views.registry import (
-    ChangeKind,
-    EntryChange,
+    RegistryChangeKind,
     RegistryContents,
     RegistryEntry,
+    RegistryEntryChange,
     diff_entries,
     diff_entry,
     parse_stored_entry,
@@ -38,10 +38,10 @@ from quaestor_actors.operations.views.registry import (
 
 POLL_INTERVAL_S = 0.5
 
-ChangePrinter = Callable[[Sequence[EntryChange]], None]
+ChangePrinter = Callable[[Sequence[RegistryEntryChange]], None]
 
 
-class StoreWatch:
+class EtcdRegistryWatcher:
     """Watches the registry in an etcd store, and prints every change.
 
     After an outage it lists all entries again, and prints the differences.
@@ -61,7 +61,7 @@ class StoreWatch:
         self._outage = OutageReporter(lambda: f"etcd at {store.address}", report)
         self._entries_by_key: dict[str, RegistryEntry] = {}
         self._owners: Mapping[int, LeaseOwner] = {}
-        self._events: asyncio.Queue[follower.FollowerEvent] = asyncio.Queue()
+        self._events: asyncio.Queue[follower.KeyWatcherEvent] = asyncio.Queue()
         self._task_error: BaseException | None = None
 
     async def run(self, owners: Mapping[int, LeaseOwner]) -> NoReturn:
@@ -73,21 +73,23 @@ class StoreWatch:
             StoreDeniedError: the store refuses the login.
         """
         events, self._owners = self._events, owners
-        performer = RequestPerformer([self._store], prefix=location_key.PREFIX, owner=None, on_event=events.put_nowait)
-        state, now = follower.KeyFollower(), asyncio.get_running_loop().time
+        performer = StoreRequestExecutor(
+            [self._store], prefix=location_key.PREFIX, owner=None, on_event=events.put_nowait
+        )
+        state, now = follower.KeyWatcherState(), asyncio.get_running_loop().time
         listing = Listing(revision=0, entries=())
         while True:
             state, requests = follower.take_due_requests(state, now())
             for request in requests:
-                performer.begin(self, request)
+                performer.start_request(self, request)
             event = await receive_event(events, state)
             if self._task_error is not None:
                 raise self._task_error
-            before, (state, update) = state, follower.handle_follower_event(state, event, now())
+            before, (state, update) = state, follower.handle_key_watcher_event(state, event, now())
             match update:
-                case FollowingFailed(is_refused=True):
+                case ListOrWatchFailed(is_refused=True):
                     raise StoreDeniedError(update.reason)
-                case FollowingFailed():
+                case ListOrWatchFailed():
                     self._outage.report_down(update.reason)
                 case Listing():
                     listing = update
@@ -128,12 +130,12 @@ class StoreWatch:
         if {each.lease for each in entries if isinstance(each, KeyValue)} - self._owners.keys() - {NO_LEASE}:
             # The watch ends with the same error, and the next list brings the owners.
             with suppress(StoreUnavailableError):
-                self._owners = await read_owners(self._store)
+                self._owners = await read_lease_owners(self._store)
 
-    def _apply_event(self, event: KeyValue | Deleted) -> EntryChange | None:
+    def _apply_event(self, event: KeyValue | Deleted) -> RegistryEntryChange | None:
         before = self._entries_by_key.pop(event.key, None)
         if isinstance(event, Deleted):
-            return None if before is None else EntryChange(kind=ChangeKind.REMOVED, entry=before)
+            return None if before is None else RegistryEntryChange(kind=RegistryChangeKind.REMOVED, entry=before)
         after = parse_stored_entry(event, self._owners)
         if after is None:
             return None
@@ -141,7 +143,9 @@ class StoreWatch:
         return diff_entry(before, after)
 
 
-def watch_cluster(ask: Callable[[], RegistryContents], *, print_changes: ChangePrinter, report: Reporter) -> NoReturn:
+def watch_cluster_registry(
+    ask: Callable[[], RegistryContents], *, print_changes: ChangePrinter, report: Reporter
+) -> NoReturn:
     """Show the registry of a running cluster, then poll it and show the differences.
 
     Raises:

@@ -19,8 +19,8 @@ def is_restart_due(directory: Path) -> bool:
     record = runtime_directory.read_system_record(directory)
     if record is None:
         return False
-    if record.code is not None:
-        return record.code.is_replaced()
+    if record.installation is not None:
+        return record.installation.is_replaced()
     # Earlier versions record neither their boot nor their code.
     return record.boot is None and _uses_same_installation(directory)
 
@@ -36,7 +36,7 @@ def _uses_same_installation(directory: Path) -> bool:
     return b" %s/" % bytes(Path(running_code.PACKAGE_DIRECTORY).parent.resolve()) in loaded
 
 
-def describe_restart(directory: Path) -> str:
+def describe_how_to_restart(directory: Path) -> str:
     """Return a sentence that tells the user how to restart a cluster."""
     down = format_command("down", directory.parent, directory.name)
     return f"restart its service, or run `{down}` and `{format_launch_command(directory)}`"

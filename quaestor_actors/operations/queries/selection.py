@@ -14,7 +14,7 @@ from quaestor_actors.operations.queries.hosts import index_hosts_by_name
 from quaestor_actors.operations.views.status import ClusterStatus, filter_status
 
 
-def restrict_status(status: ClusterStatus, selectors: Sequence[str]) -> ClusterStatus:
+def restrict_status_to_selectors(status: ClusterStatus, selectors: Sequence[str]) -> ClusterStatus:
     """Return the part of a cluster status that matches the selectors, or all of it if there are none.
 
     Raises:
@@ -24,11 +24,11 @@ def restrict_status(status: ClusterStatus, selectors: Sequence[str]) -> ClusterS
         return status
     part, unknown = filter_status(status, selectors)
     if unknown:
-        raise no_member(status.tree.cluster, unknown, index_hosts_by_name(status))
+        raise build_unknown_member_error(status.tree.cluster, unknown, index_hosts_by_name(status))
     return part
 
 
-def no_member(
+def build_unknown_member_error(
     cluster: str, unknown: Sequence[str], hosts: Mapping[str, HostView], *, effect: str = ""
 ) -> ConflictError:
     """Return the error for selectors that match no member, with suggestions of existing names.

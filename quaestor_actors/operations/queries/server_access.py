@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ConnectionOptions:
+class GrpcConnectionOptions:
     """The TLS settings and the timeout for a command's calls to a gRPC server."""
 
     timeout_s: float

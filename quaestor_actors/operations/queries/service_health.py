@@ -19,9 +19,9 @@ from quaestor_actors.operations.views.registry import HealthState, LocationHealt
 if TYPE_CHECKING:
     import grpc
 
-ANSWER_TIMEOUT_S = 2.0
+HEALTH_CHECK_TIMEOUT_S = 2.0
 """The timeout of one health check, including the time to connect."""
-TOTAL_TIMEOUT_S = 5.0
+ALL_CHECKS_TIMEOUT_S = 5.0
 """The timeout for all health checks together.
 
 Services that have not answered by then are left out of the result.
@@ -31,7 +31,7 @@ MAX_CONCURRENT_SERVERS = 100
 
 With more, this process would be too slow for their answers.
 """
-SLOW_SERVER_S = 0.25
+SLOW_SERVER_THRESHOLD_S = 0.25
 """The seconds after which an unanswered server stops counting towards `MAX_CONCURRENT_SERVERS`.
 
 This keeps lost machines from delaying the checks of the others.
@@ -55,10 +55,10 @@ def check_services_health(
         servers.setdefault((location.address, files), []).append(location)
     # Otherwise gRPC itself prints a line about a refused certificate. It reads this when it is imported.
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")
-    return asyncio.run(_check_servers(servers)) if servers else {}
+    return asyncio.run(_check_health_of_servers(servers)) if servers else {}
 
 
-def collect_service_tls(spec: ClusterSpec) -> dict[str, ClientTls]:
+def collect_tls_by_service(spec: ClusterSpec) -> dict[str, ClientTls]:
     """Return the client TLS files for each service that uses TLS in a cluster's configuration."""
     balanced = () if spec.balancer is None else spec.balancer.agents
     agents = (*spec.agents, *spec.static_agents, *balanced)
@@ -82,40 +82,42 @@ def read_cluster_service_tls(directory: Path) -> dict[str, ClientTls]:
     from quaestor_actors.adapters.records.launchers import find_config_directory
     from quaestor_actors.operations.queries.configuration import (
         ConfigurationReader,
-        read_cluster_or_balancer,
-        read_like_launcher,
+        read_cluster_or_balancer_config,
+        read_with_launcher_environment,
     )
 
     config_directory = find_config_directory(os.environ, directory.name)
     if config_directory is None:
         return {}
-    return collect_service_tls(
-        ConfigurationReader(partial(read_like_launcher, read_cluster_or_balancer), config_directory)
+    return collect_tls_by_service(
+        ConfigurationReader(partial(read_with_launcher_environment, read_cluster_or_balancer_config), config_directory)
         .wait_for_result(allow_missing=True)
         .spec
     )
 
 
-async def _check_servers(
+async def _check_health_of_servers(
     servers: Mapping[tuple[str, ClientTls | None], list[Location]],
 ) -> dict[Location, LocationHealth]:
     found: dict[Location, LocationHealth] = {}
     limit = asyncio.Semaphore(MAX_CONCURRENT_SERVERS)
 
     with suppress(TimeoutError):
-        async with asyncio.timeout(TOTAL_TIMEOUT_S), asyncio.TaskGroup() as tasks:
+        async with asyncio.timeout(ALL_CHECKS_TIMEOUT_S), asyncio.TaskGroup() as tasks:
 
-            async def ask(address: str, files: ClientTls | None, locations: list[Location]) -> None:
+            async def check_server_within_limit(
+                address: str, files: ClientTls | None, locations: list[Location]
+            ) -> None:
                 async with limit:
-                    task = tasks.create_task(_check_server(address, files, locations, found))
-                    await asyncio.wait((task,), timeout=SLOW_SERVER_S)
+                    task = tasks.create_task(_check_server_health(address, files, locations, found))
+                    await asyncio.wait((task,), timeout=SLOW_SERVER_THRESHOLD_S)
 
             for (address, files), locations in servers.items():
-                tasks.create_task(ask(address, files, locations))
+                tasks.create_task(check_server_within_limit(address, files, locations))
     return found
 
 
-async def _check_server(
+async def _check_server_health(
     address: str, files: ClientTls | None, locations: list[Location], found: dict[Location, LocationHealth]
 ) -> None:
     """Check the health of all services of one server over one connection, and add the results to `found`."""
@@ -132,19 +134,19 @@ async def _check_server(
     async with channel:
         stub, limit = health_pb2_grpc.HealthStub(channel), asyncio.Semaphore(MAX_CHECKS_PER_SERVER)
 
-        async def ask(location: Location) -> None:
+        async def check_location_health(location: Location) -> None:
             async with limit:
-                found[location] = await _check_service(stub, location.service_name)
+                found[location] = await _check_service_health(stub, location.service_name)
 
-        await asyncio.gather(*map(ask, locations))
+        await asyncio.gather(*map(check_location_health, locations))
 
 
-async def _check_service(stub: Any, name: str) -> LocationHealth:
+async def _check_service_health(stub: Any, name: str) -> LocationHealth:
     import grpc
     from grpc_health.v1 import health_pb2
 
     try:
-        answer = await stub.Check(health_pb2.HealthCheckRequest(service=name), timeout=ANSWER_TIMEOUT_S)
+        answer = await stub.Check(health_pb2.HealthCheckRequest(service=name), timeout=HEALTH_CHECK_TIMEOUT_S)
     except grpc.aio.AioRpcError as error:
         return _classify_rpc_error(error)
     match answer.status:
@@ -169,7 +171,7 @@ def _classify_rpc_error(error: grpc.aio.AioRpcError) -> LocationHealth:
                 state=HealthState.UNKNOWN, reason="the server does not implement grpc.health.v1.Health"
             )
         case grpc.StatusCode.DEADLINE_EXCEEDED:
-            return LocationHealth(state=HealthState.NO_ANSWER, reason=f"no answer within {ANSWER_TIMEOUT_S:g} s")
+            return LocationHealth(state=HealthState.NO_ANSWER, reason=f"no answer within {HEALTH_CHECK_TIMEOUT_S:g} s")
         case grpc.StatusCode.UNAVAILABLE:
             # gRPC's text is a chain of causes. The last one helps users.
             return LocationHealth(

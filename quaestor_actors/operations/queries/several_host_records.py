@@ -102,7 +102,7 @@ class MultiHostRecords(HostRecords):
         self._hosts, answers = ask_hosts(self._directory, others)
         return {host: answers[host] for host in self.host_names if host in answers}
 
-    def report_silent_hosts(self, asked_hosts: Iterable[str], answers: Iterable[str]) -> None:
+    def report_unresponsive_hosts(self, asked_hosts: Iterable[str], answers: Iterable[str]) -> None:
         """Tell the user about each remote host that was asked but did not answer."""
         for host in asked_hosts:
             if host != self.own_host and host not in answers:

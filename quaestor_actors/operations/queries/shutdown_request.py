@@ -21,7 +21,7 @@ class ShutdownAnswer:
     """The root actor's answer to a request to stop the cluster."""
 
     tree: TreeView
-    is_understood: bool
+    is_shutdown_accepted: bool
     """Whether the cluster is now stopping. False if it runs an earlier version without this request."""
 
 
@@ -49,5 +49,5 @@ def request_shutdown(directory: Path, *, with_members: bool, force: bool) -> Shu
                 case EndReply():
                     is_understood = True
                 case StatusReply(tree=tree):
-                    return ShutdownAnswer(tree=tree, is_understood=is_understood)
+                    return ShutdownAnswer(tree=tree, is_shutdown_accepted=is_understood)
     raise NotRunningError(f"the root actor of {directory.name!r} does not answer")

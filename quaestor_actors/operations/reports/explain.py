@@ -13,10 +13,10 @@ from quaestor_actors.actors.messages.view import AgentView, HostView, MemberView
 from quaestor_actors.adapters.machine import proc_stat
 from quaestor_actors.adapters.output.member_output import find_log_paths, read_last_lines
 from quaestor_actors.adapters.records import kept_secrets
-from quaestor_actors.adapters.records.event_log import ClusterEvents
+from quaestor_actors.adapters.records.event_log import ClusterEventReader
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.hosts.near_names import find_nearest_name, suggest_names
-from quaestor_actors.core.hosts.selector import match_spelling, split_selector
+from quaestor_actors.core.hosts.selector import match_name_ignoring_case, split_selector
 from quaestor_actors.core.location import join_address
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError, QuaestorError
 from quaestor_actors.operations.advice import format_advised_command
@@ -26,14 +26,14 @@ from quaestor_actors.operations.queries.hosts import (
     fetch_cluster_status,
     index_hosts_by_name,
 )
-from quaestor_actors.operations.queries.loads import add_loads, fetch_status_with_loads
+from quaestor_actors.operations.queries.loads import add_member_loads, fetch_status_with_loads
 from quaestor_actors.operations.queries.peers import fetch_groups
 from quaestor_actors.operations.queries.records import require_log_directory
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.views.explain import (
     ActorExplanation,
     MemberExplanation,
-    build_actor_listing,
+    build_actor_explain_listing,
     build_explain_listing,
     find_actor,
 )
@@ -95,16 +95,16 @@ def fetch_explain_listing(
     try:
         explanation = fetch_explanation(directory, subject)
     except (NotRunningError, ConflictError, OperationError) as error:
-        if isinstance(error, ConflictError) and (service := _find_service(directory, subject)) is not None:
+        if isinstance(error, ConflictError) and (service := _fetch_service_explanation(directory, subject)) is not None:
             # Explaining a member of a cluster does not need this.
-            from quaestor_actors.operations.views.explain_service import build_service_listing
+            from quaestor_actors.operations.views.explain_service import build_service_explain_listing
 
-            return build_service_listing(service, width=width.width, is_wide=width.is_wide)
+            return build_service_explain_listing(service, width=width.width, is_wide=width.is_wide)
         if not has_groups:
             raise
-        return fetch_group_listing(subject, error, width)
+        return fetch_group_explain_listing(subject, error, width)
     if isinstance(explanation, ActorExplanation):
-        return build_actor_listing(explanation, width=width.width, is_wide=width.is_wide)
+        return build_actor_explain_listing(explanation, width=width.width, is_wide=width.is_wide)
     more = (
         f"{other_problems} more {'problem' if other_problems == 1 else 'problems'}: {format_advised_command('status')}"
     )
@@ -112,7 +112,7 @@ def fetch_explain_listing(
     return replace(listing, remarks=("", more) if other_problems else ())
 
 
-def fetch_group_listing(
+def fetch_group_explain_listing(
     subject: str, error: QuaestorError, width: ExplainLayout = ExplainLayout()
 ) -> OutputListing[Event]:
     """Fetch the output of `quaestor explain` for a peer group or one of its members.
@@ -127,12 +127,14 @@ def fetch_group_listing(
     """
     if not (groups := fetch_groups()):
         raise error
-    from quaestor_actors.operations.views.explain_group import build_group_listing
+    from quaestor_actors.operations.views.explain_group import build_group_explain_listing
 
-    return build_group_listing(_find_group(subject, groups, error), width=width.width, is_wide=width.is_wide)
+    return build_group_explain_listing(
+        _build_group_explanation(subject, groups, error), width=width.width, is_wide=width.is_wide
+    )
 
 
-def _find_service(directory: Path, subject: str) -> ServiceExplanation | None:
+def _fetch_service_explanation(directory: Path, subject: str) -> ServiceExplanation | None:
     """Fetch the locations, loads, xDS clients and events of a service for `quaestor explain`.
 
     Return None if the service has no location and no xDS client subscribes to it.
@@ -149,7 +151,7 @@ def _find_service(directory: Path, subject: str) -> ServiceExplanation | None:
     clients = fetch_xds_clients(directory, status, (subject,)).rows
     if not entries and not clients:
         return None
-    loads = [load for of_host in add_loads(directory, status).loads.values() for load in of_host]
+    loads = [load for of_host in add_member_loads(directory, status).loads.values() for load in of_host]
     # A load has no scope, and a server may have services of several names.
     names = {entry.location.service_name for entry in entries}
     return ServiceExplanation(
@@ -157,16 +159,18 @@ def _find_service(directory: Path, subject: str) -> ServiceExplanation | None:
         service=subject,
         entries=entries,
         loads={load.address: load for load in loads if load.service in names},
-        clients=clients,
+        xds_clients=clients,
         events=tuple(
-            reversed(ClusterEvents(require_log_directory(directory)).read_new_events([subject], count=EVENTS_TO_FETCH))
+            reversed(
+                ClusterEventReader(require_log_directory(directory)).read_new_events([subject], count=EVENTS_TO_FETCH)
+            )
         ),
         now=time.time(),
-        similar_service=None if entries else find_nearest_name(subject, services),
+        similar_service_name=None if entries else find_nearest_name(subject, services),
     )
 
 
-def _find_group(subject: str, groups: Sequence[GroupView], error: QuaestorError) -> GroupExplanation:
+def _build_group_explanation(subject: str, groups: Sequence[GroupView], error: QuaestorError) -> GroupExplanation:
     """Find the named peer group or peer, and return its state and events for `quaestor explain`.
 
     Args:
@@ -177,8 +181,8 @@ def _find_group(subject: str, groups: Sequence[GroupView], error: QuaestorError)
     Raises:
         QuaestorError: no group has it either.
     """
-    from quaestor_actors.operations.queries.group_events import GroupEvents
-    from quaestor_actors.operations.views.explain_group import GroupExplanation, is_relevant_event
+    from quaestor_actors.operations.queries.group_events import GroupEventReader
+    from quaestor_actors.operations.views.explain_group import GroupExplanation, is_event_about_group_or_peer
 
     name = subject.removesuffix("/*")
     for group in groups:
@@ -186,7 +190,11 @@ def _find_group(subject: str, groups: Sequence[GroupView], error: QuaestorError)
         own = name.removeprefix(f"{group.group}/")
         peer = next((each for each in group.peers if own != name and own in {each.identifier, each.name}), None)
         if peer is not None or group.group == name:
-            found = [each for each in GroupEvents().read_new([group.group]) if is_relevant_event(each, group, peer)]
+            found = [
+                each
+                for each in GroupEventReader().read_new_events([group.group])
+                if is_event_about_group_or_peer(each, group, peer)
+            ]
             return GroupExplanation(
                 group=group, peer=peer, events=tuple(found[: -EVENTS_TO_FETCH - 1 : -1]), now=time.time()
             )
@@ -207,10 +215,10 @@ def fetch_explanation(directory: Path, subject: str) -> MemberExplanation | Acto
         OperationError: the host has never answered.
     """
     status = fetch_status_with_loads(directory)
-    subject, host = _choose_host(index_hosts_by_name(status), subject, status.own_host)
+    subject, host = _resolve_subject_host(index_hosts_by_name(status), subject, status.own_host)
     if host.tree is None:
         raise OperationError(f"nothing is known of {explain_unreachable_host(host)}")
-    subject = _match_spelling(host.tree, subject)
+    subject = _match_name_ignoring_case(host.tree, subject)
     explanation = _build_explanation(host.tree, subject)
     subject = (
         explanation.member.member
@@ -218,15 +226,17 @@ def fetch_explanation(directory: Path, subject: str) -> MemberExplanation | Acto
         else subject
     )
     if isinstance(explanation, MemberExplanation) and host.tree.xds_address is not None:
-        explanation = replace(explanation, rejecting_clients=_find_rejecting_clients(directory, explanation, status))
+        explanation = replace(
+            explanation, rejecting_xds_clients=_find_rejecting_xds_clients(directory, explanation, status)
+        )
     if host.name:
         explanation = replace(explanation, host=host)
     if host.name == status.own_host:
-        return _add_local_records(directory, explanation, subject)
-    return _add_remote_records(directory, host.name, explanation, subject) if host.is_current else explanation
+        return _add_local_events_and_output(directory, explanation, subject)
+    return _add_remote_events_and_output(directory, host.name, explanation, subject) if host.is_current else explanation
 
 
-def _find_rejecting_clients(
+def _find_rejecting_xds_clients(
     directory: Path, explanation: MemberExplanation, status: ClusterStatus
 ) -> tuple[XdsClientRow, ...]:
     """Return the xDS clients that reject a resource of the explained member's or agent's services."""
@@ -239,14 +249,16 @@ def _find_rejecting_clients(
     return tuple(row for row in found if row.client.rejections)
 
 
-def _choose_host(hosts: dict[str, HostView], text: str, own: str) -> tuple[str, HostView]:
+def _resolve_subject_host(hosts: dict[str, HostView], text: str, own: str) -> tuple[str, HostView]:
     """Split a name such as `Worker/2@a3` into the bare name and the host that runs it."""
     subject, name = split_selector(text, hosts)
     if name is not None:
         if name not in hosts:
             raise ConflictError(f"there is no host {name!r}; there are {', '.join(hosts)}")
         return subject, hosts[name]
-    found = [host for host in hosts.values() if host.tree is not None and _has_subject(host.tree, subject)]
+    found = [
+        host for host in hosts.values() if host.tree is not None and _has_member_agent_or_actor(host.tree, subject)
+    ]
     if hosts[own] in found or not found:
         return subject, hosts[own]
     if len(found) > 1:
@@ -255,7 +267,7 @@ def _choose_host(hosts: dict[str, HostView], text: str, own: str) -> tuple[str, 
     return subject, found[0]
 
 
-def _match_spelling(tree: TreeView, subject: str) -> str:
+def _match_name_ignoring_case(tree: TreeView, subject: str) -> str:
     """Return a member, agent or actor name with the capitalisation that the supervision tree uses.
 
     Case is ignored only if exactly one name matches.
@@ -263,11 +275,11 @@ def _match_spelling(tree: TreeView, subject: str) -> str:
     agents = [agent.agent for agent in tree.agents]
     actors = [actor.name for actor in tree.actors]
     names = [*agents, *(member.member for member in tree.members), *actors]
-    return match_spelling(subject, [*names, *(name.removeprefix("actor/") for name in actors)])
+    return match_name_ignoring_case(subject, [*names, *(name.removeprefix("actor/") for name in actors)])
 
 
-def _has_subject(tree: TreeView, subject: str) -> bool:
-    subject = _match_spelling(tree, subject)
+def _has_member_agent_or_actor(tree: TreeView, subject: str) -> bool:
+    subject = _match_name_ignoring_case(tree, subject)
     is_agent = _find_agent(tree, subject.removesuffix("/*")) is not None
     return is_agent or any(each.member == subject for each in tree.members) or find_actor(tree, subject) is not None
 
@@ -305,7 +317,7 @@ def _build_explanation(tree: TreeView, subject: str) -> MemberExplanation | Acto
     )
 
 
-def _add_local_records(
+def _add_local_events_and_output(
     directory: Path, explanation: MemberExplanation | ActorExplanation, subject: str
 ) -> MemberExplanation | ActorExplanation:
     """Return the explanation with events, output and process start time read from this machine."""
@@ -314,21 +326,21 @@ def _add_local_records(
     except UnresponsiveError as error:
         emit_remark(f"events and output are missing: {error}")
         return explanation
-    found = ClusterEvents(logs).read_new_events([subject], count=EVENTS_TO_FETCH)
+    found = ClusterEventReader(logs).read_new_events([subject], count=EVENTS_TO_FETCH)
     if isinstance(explanation, ActorExplanation):
         return replace(explanation, events=tuple(reversed(found)))
     member = explanation.member
     path = None if member is None else find_log_paths(logs).get(subject)
     return replace(
         explanation,
-        process_started_at=None if member is None else _read_start_time(member),
+        process_started_at=None if member is None else _read_process_start_time(member),
         events=tuple(reversed(found)),
         output=() if path is None else _decode_and_mask_lines(read_last_lines(path, OUTPUT_LINES_TO_FETCH), directory),
         output_path=None if path is None else str(path),
     )
 
 
-def _add_remote_records(
+def _add_remote_events_and_output(
     directory: Path, host: str, explanation: MemberExplanation | ActorExplanation, subject: str
 ) -> MemberExplanation | ActorExplanation:
     """Return the explanation with events and output fetched from another host."""
@@ -356,7 +368,7 @@ def _find_agent(tree: TreeView, agent_type: str) -> AgentView | None:
     return next((each for each in tree.agents if each.agent == agent_type), None)
 
 
-def _read_start_time(member: MemberView) -> float | None:
+def _read_process_start_time(member: MemberView) -> float | None:
     ticks = None if member.pid is None else proc_stat.read_start_ticks(member.pid)
     if ticks is None:
         return None

@@ -13,13 +13,21 @@ from quaestor_actors.errors import QuaestorError
 from quaestor_actors.operations.queries.disks import describe_disk_errors
 from quaestor_actors.operations.queries.hosts import index_hosts_by_name
 from quaestor_actors.operations.queries.peers import fetch_daemon_status
-from quaestor_actors.operations.queries.restart_due import CODE_REPLACED_MESSAGE, describe_restart, is_restart_due
+from quaestor_actors.operations.queries.restart_due import (
+    CODE_REPLACED_MESSAGE,
+    describe_how_to_restart,
+    is_restart_due,
+)
 from quaestor_actors.operations.views.listing import OutputListing
 from quaestor_actors.operations.views.status import ClusterStatus, build_cluster_document, build_status_listing
 from quaestor_actors.transport.running_clusters import find_all_orphans
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.status import CanarySideDocument, OrphanDocument, StatusDocument
+    from quaestor_actors.operations.views.documents.status import (
+        CanaryCohortDocument,
+        OrphanedMemberDocument,
+        StatusDocument,
+    )
 
 
 def fetch_status_listing(directory: Path, status: ClusterStatus, *, width: int | None = None) -> OutputListing[Any]:
@@ -31,11 +39,11 @@ def fetch_status_listing(directory: Path, status: ClusterStatus, *, width: int |
         width: of the terminal, for the lines that compare canaries; None: they are as long as they need.
     """
     listing = build_status_listing(status)
-    compared, canary = _compare_canaries(directory, status, width)
-    lines, groups = ((), []) if status.selectors else _describe_groups()
+    compared, canary = _describe_canary_comparison(directory, status, width)
+    lines, groups = ((), []) if status.selectors else _describe_peer_groups()
     orphan_lines, without_cluster = ((), []) if status.selectors else _describe_orphans()
     is_due = is_restart_due(directory)
-    restart = (f"restart due: {CODE_REPLACED_MESSAGE}; {describe_restart(directory)}",) if is_due else ()
+    restart = (f"restart due: {CODE_REPLACED_MESSAGE}; {describe_how_to_restart(directory)}",) if is_due else ()
 
     def build_document() -> StatusDocument:
         return {
@@ -60,24 +68,24 @@ def fetch_status_listing(directory: Path, status: ClusterStatus, *, width: int |
     )
 
 
-def _compare_canaries(
+def _describe_canary_comparison(
     directory: Path, status: ClusterStatus, width: int | None
-) -> tuple[tuple[str, ...], list[CanarySideDocument]]:
+) -> tuple[tuple[str, ...], list[CanaryCohortDocument]]:
     """Compare the canary members with the other members, and return text lines and JSON data."""
     trees = (host.tree for host in index_hosts_by_name(status).values() if host.is_current)
     if not any(tree is not None and tree.change is not None and tree.change.canary for tree in trees):
         return (), []
     # There is seldom a canary.
     from quaestor_actors.operations.queries.canary import compare_canary_members
-    from quaestor_actors.operations.views.canary import build_side_documents, format_side_table
+    from quaestor_actors.operations.views.canary import build_cohort_documents, format_cohort_table
 
     if not (found := compare_canary_members(directory, status)):
         # It has just begun, or no agent has changed.
         return (), []
-    return ("", *format_side_table(found, None if width is None else width - 1)), build_side_documents(found)
+    return ("", *format_cohort_table(found, None if width is None else width - 1)), build_cohort_documents(found)
 
 
-def _describe_groups() -> tuple[tuple[str, ...], list[Mapping[str, object]]]:
+def _describe_peer_groups() -> tuple[tuple[str, ...], list[Mapping[str, object]]]:
     """Describe the peer groups that local services have joined, as text lines and JSON data."""
     try:
         reply = fetch_daemon_status()
@@ -86,14 +94,16 @@ def _describe_groups() -> tuple[tuple[str, ...], list[Mapping[str, object]]]:
     if reply is None:
         return (), []
     # Without a peers daemon, nothing more is imported.
-    from quaestor_actors.operations.views.peers import build_group_document, format_group_lines, parse_groups
-    from quaestor_actors.operations.views.peers_etcd import parse_stores
+    from quaestor_actors.operations.views.peers import build_group_document, format_group_status_lines, parse_groups
+    from quaestor_actors.operations.views.peers_etcd import parse_group_etcds
 
     groups, now = parse_groups(reply), time.time()
-    return format_group_lines(groups, parse_stores(reply), now), [build_group_document(each, now) for each in groups]
+    return format_group_status_lines(groups, parse_group_etcds(reply), now), [
+        build_group_document(each, now) for each in groups
+    ]
 
 
-def _describe_orphans() -> tuple[tuple[str, ...], list[OrphanDocument]]:
+def _describe_orphans() -> tuple[tuple[str, ...], list[OrphanedMemberDocument]]:
     """Describe the members that still run after their cluster has stopped, as text lines and JSON data."""
     if not (left := find_all_orphans(os.environ)):
         return (), []

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from quaestor_actors.operations.queries.hosts import fetch_cluster_status
-from quaestor_actors.operations.queries.loads import add_loads
+from quaestor_actors.operations.queries.loads import add_member_loads
 from quaestor_actors.operations.queries.measurements import UsageSampler
-from quaestor_actors.operations.queries.selection import restrict_status
+from quaestor_actors.operations.queries.selection import restrict_status_to_selectors
 from quaestor_actors.operations.views.listing import OutputListing
 from quaestor_actors.operations.views.top import TopRow, build_top_listing
 
@@ -24,7 +24,7 @@ def fetch_top_listing(directory: Path, selectors: Sequence[str]) -> OutputListin
         NotRunningError: the cluster has stopped, or does not answer.
         ConflictError: a selector names no member and no agent.
     """
-    status, measurements = restrict_status(fetch_cluster_status(directory), selectors), UsageSampler()
+    status, measurements = restrict_status_to_selectors(fetch_cluster_status(directory), selectors), UsageSampler()
     measurements.record_baseline(status)
     time.sleep(CPU_SAMPLE_PERIOD_S)
-    return build_top_listing(add_loads(directory, status), measurements.measure(status))
+    return build_top_listing(add_member_loads(directory, status), measurements.measure(status))

@@ -9,9 +9,9 @@ from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.xds_clients import fetch_xds_clients, list_xds_addresses
 from quaestor_actors.operations.views.listing import OutputListing
 from quaestor_actors.operations.views.status import ClusterStatus
-from quaestor_actors.operations.views.xds import XdsClientRow, build_clients_listing
+from quaestor_actors.operations.views.xds import XdsClientRow, build_xds_clients_listing
 
-XDS_EXAMPLE = "xds: {port: 18000}"
+XDS_CONFIG_EXAMPLE = "xds: {port: 18000}"
 
 
 def fetch_xds_listing(directory: Path, status: ClusterStatus, services: Sequence[str]) -> OutputListing[XdsClientRow]:
@@ -27,7 +27,7 @@ def fetch_xds_listing(directory: Path, status: ClusterStatus, services: Sequence
     """
     found = fetch_xds_clients(directory, status, services)
     addresses = list_xds_addresses(status)
-    return build_clients_listing(
+    return build_xds_clients_listing(
         found.rows,
         cluster=status.tree.cluster,
         addresses=addresses,
@@ -38,7 +38,7 @@ def fetch_xds_listing(directory: Path, status: ClusterStatus, services: Sequence
 
 def _explain_no_clients(status: ClusterStatus, addresses: tuple[str, ...], services: Sequence[str]) -> str:
     if not addresses:
-        return f"the cluster {status.tree.cluster!r} serves no xDS: add `{XDS_EXAMPLE}` to loadBalancerConfig"
+        return f"the cluster {status.tree.cluster!r} serves no xDS: add `{XDS_CONFIG_EXAMPLE}` to loadBalancerConfig"
     of_them = f" of {', '.join(services)}" if services else ""
     return (
         f"no client{of_them} is connected to {' or '.join(addresses)}; "

@@ -23,18 +23,18 @@ class RestorePlan:
 
     They come from `core.backup.changes.count_changes`.
     """
-    leaders: Mapping[str, str] = field(default_factory=dict)
+    leaders_by_group: Mapping[str, str] = field(default_factory=dict)
     """The current leader of each group whose term the restore ends."""
-    jobs: Mapping[JobName, JobHistory] = field(default_factory=dict)
-    floating_jobs: Mapping[JobName, JobHistory] = field(default_factory=dict)
+    job_histories: Mapping[JobName, JobHistory] = field(default_factory=dict)
+    floating_job_histories: Mapping[JobName, JobHistory] = field(default_factory=dict)
     steps: tuple[str, ...] = ()
     restarted_members: Mapping[str, int] = field(default_factory=dict)
     """The current pid of each floating member that is restarted to get a new fencing token."""
-    other_started_members: tuple[str, ...] = ()
+    members_to_start_again: tuple[str, ...] = ()
     """The floating members that get a new fencing token but have ended or are on an unresponsive host."""
     unknown_jobs: tuple[str, ...] = ()
     """The jobs that are in the backup but are not configured on any host."""
-    silent_hosts: tuple[str, ...] = ()
+    unresponsive_hosts: tuple[str, ...] = ()
     """The hosts that do not answer, each as a text that includes the reason."""
 
 
@@ -42,7 +42,12 @@ def describe_backup(backup: Backup) -> str:
     """Return one line that says where and when a backup was taken and how much it contains."""
     groups = f"the group {min(backup.groups)}" if len(backup.groups) == 1 else "groups"
     origin = f"the cluster {backup.cluster}" if backup.cluster else groups
-    counts = {"group": backup.groups, "value": backup.values, "job record": backup.jobs, "step record": backup.steps}
+    counts = {
+        "group": backup.groups,
+        "value": backup.values,
+        "job record": backup.job_histories,
+        "step record": backup.steps,
+    }
     extent = (
         ", ".join(_format_count(len(found), word) for word, found in counts.items() if found) or "no values or records"
     )
@@ -51,26 +56,26 @@ def describe_backup(backup: Backup) -> str:
     )
 
 
-def list_changes(plan: RestorePlan) -> list[str]:
+def describe_restore_changes(plan: RestorePlan) -> list[str]:
     """Return one line of text for each change that restoring a backup makes."""
-    return list(map(escape_unprintable, _iter_change_lines(plan)))
+    return list(map(escape_unprintable, _iter_restore_change_lines(plan)))
 
 
-def _iter_change_lines(plan: RestorePlan) -> Iterator[str]:
+def _iter_restore_change_lines(plan: RestorePlan) -> Iterator[str]:
     if plan.etcd_name:
         yield f"raise all tokens and revisions in etcd ({plan.etcd_name})"
-    for group, leader in sorted(plan.leaders.items()):
+    for group, leader in sorted(plan.leaders_by_group.items()):
         yield f"end the term of {leader} in {group}"
     for (group, state), counts in sorted(plan.value_changes.items()):
         what = ", ".join(f"{action} {_format_count(number, 'key')}" for action, number in sorted(counts.items()))
         yield f"restore {f'the state {state}' if state else 'the values'} of {group}: {what}"
-    for name, record in sorted({**plan.jobs, **plan.floating_jobs}.items()):
+    for name, record in sorted({**plan.job_histories, **plan.floating_job_histories}.items()):
         yield f"replace the record of the job {name}: {'paused' if record.paused else 'not paused'}"
     for agent in plan.steps:
         yield f"replace the record of the step {agent}"
     for member in sorted(plan.restarted_members):
         yield f"restart {member} with a new token"
-    for member in plan.other_started_members:
+    for member in plan.members_to_start_again:
         yield f"start {member} again with a new token, even if it has finished"
 
 

@@ -7,31 +7,31 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.messages.view import LoadView, MemberView, TreeView, map_loads_to_members
-from quaestor_actors.core.agent.rolling import CHANGED_REASON
+from quaestor_actors.core.agent.rolling import CONFIGURATION_CHANGED_REASON
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.core.states import (
     MemberState,
 )
-from quaestor_actors.operations.views.listing import Column, TableTier, render_table
-from quaestor_actors.operations.views.status import build_errors_column, sort_members
-from quaestor_actors.operations.views.text import NO_VALUE
+from quaestor_actors.operations.views.listing import Column, TableDetailLevel, render_table
+from quaestor_actors.operations.views.status import build_error_rate_column, sort_members
+from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
 from quaestor_actors.operations.views.top import format_decimal
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.status import CanarySideDocument
+    from quaestor_actors.operations.views.documents.status import CanaryCohortDocument
 
 _STARTING_STATES = frozenset({MemberState.STARTING, f"successor {MemberState.STARTING}"})
-_FIRST_STATES = frozenset({MemberState.STARTING, MemberState.SERVING})
+_FIRST_STATES_AFTER_CHANGE = frozenset({MemberState.STARTING, MemberState.SERVING})
 """The states that a member can be in when it first runs with a changed configuration.
 
 It is either starting anew, or its successor already serves.
 """
-_PREVIOUS_PREFIX = "former "
+_REPLACED_PROCESS_STATE_PREFIX = "former "
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CanarySide:
+class CanaryCohort:
     """The statistics of either the canary members or the unchanged members of one agent."""
 
     agent: str
@@ -58,9 +58,9 @@ class _FailureCounts:
     restarts: int = 0
 
 
-def build_canary_sides(
+def build_canary_cohorts(
     trees: Mapping[str, TreeView], events: Mapping[str, Sequence[Event]], loads: Mapping[str, Sequence[LoadView]]
-) -> list[CanarySide]:
+) -> list[CanaryCohort]:
     """Return the statistics of the unchanged and the canary members of each agent under a canary.
 
     The members with the last good configuration come first.
@@ -71,7 +71,7 @@ def build_canary_sides(
         loads: known to the balancer of each host, by host.
     """
     return [
-        _build_side(tree, agent.agent, host, events.get(host, ()), loads.get(host, ()), is_canary=is_canary)
+        _build_cohort(tree, agent.agent, host, events.get(host, ()), loads.get(host, ()), is_canary=is_canary)
         for host, tree in trees.items()
         if tree.change is not None and tree.change.canary
         for agent in tree.agents
@@ -80,7 +80,7 @@ def build_canary_sides(
     ]
 
 
-def _build_side(
+def _build_cohort(
     tree: TreeView,
     agent: str,
     host: str,
@@ -88,11 +88,11 @@ def _build_side(
     loads: Sequence[LoadView],
     *,
     is_canary: bool,
-) -> CanarySide:
+) -> CanaryCohort:
     assert tree.change is not None  # noqa: S101 - a canary runs
     members = [each for each in sort_members(tree) if each.agent == agent and each.is_changed == is_canary]
     counts = [_count_failures_and_restarts(each, events) for each in members]
-    return CanarySide(
+    return CanaryCohort(
         agent=agent,
         host=host,
         configuration_number=tree.change.number if is_canary else tree.change.former or 0,
@@ -113,27 +113,34 @@ def _compute_mean(values: Sequence[float]) -> float | None:
 def _count_failures_and_restarts(member: MemberView, events: Sequence[Event]) -> _FailureCounts:
     """Count the failures and restarts that a member has had with its current configuration."""
     # The exit of a process that a successor has replaced is no event of the member itself.
-    own = [event for event in events if event.subject == member.member and not event.after.startswith(_PREVIOUS_PREFIX)]
+    own = [
+        event
+        for event in events
+        if event.subject == member.member and not event.after.startswith(_REPLACED_PROCESS_STATE_PREFIX)
+    ]
     if member.is_changed:
         taken_on = (
-            at for at, event in enumerate(own) if event.reason == CHANGED_REASON and event.after in _FIRST_STATES
+            at
+            for at, event in enumerate(own)
+            if event.reason == CONFIGURATION_CHANGED_REASON and event.after in _FIRST_STATES_AFTER_CHANGE
         )
         own = own[next(taken_on, -1) + 1 :]
     # The end of a process and the start of the next one may be one event.
     return _FailureCounts(
         failures=sum(event.failed is True for event in own),
         restarts=sum(
-            event.after in _STARTING_STATES and event.reason != CHANGED_REASON and bool(event.restarts) for event in own
+            event.after in _STARTING_STATES and event.reason != CONFIGURATION_CHANGED_REASON and bool(event.restarts)
+            for event in own
         ),
     )
 
 
-def format_side_table(sides_to_show: Sequence[CanarySide], width: int | None) -> list[str]:
+def format_cohort_table(sides_to_show: Sequence[CanaryCohort], width: int | None) -> list[str]:
     """Format the comparison of canary and unchanged members as a table that fits the terminal."""
     return render_table(_COLUMNS, sides_to_show, width=width, has_colours=False)
 
 
-def build_side_documents(sides_to_show: Iterable[CanarySide]) -> list[CanarySideDocument]:
+def build_cohort_documents(sides_to_show: Iterable[CanaryCohort]) -> list[CanaryCohortDocument]:
     """Return the comparison of canary and unchanged members as JSON data."""
     return [
         {
@@ -152,21 +159,31 @@ def build_side_documents(sides_to_show: Iterable[CanarySide]) -> list[CanarySide
     ]
 
 
-_COLUMNS: tuple[Column[CanarySide], ...] = (
+_COLUMNS: tuple[Column[CanaryCohort], ...] = (
     Column(
         title="CONFIGURATION",
         text=lambda one: f"{one.configuration_number} canary" if one.is_canary else str(one.configuration_number),
     ),
-    Column(title="HOST", text=lambda one: one.host or NO_VALUE, is_informative=lambda one: bool(one.host)),
-    Column(title="SERVING", text=lambda one: f"{one.serving_count}/{len(one.members)}", tier=TableTier.SMALL),
+    Column(
+        title="HOST", text=lambda one: one.host or MISSING_VALUE_TEXT, has_content_to_show=lambda one: bool(one.host)
+    ),
+    Column(
+        title="SERVING",
+        text=lambda one: f"{one.serving_count}/{len(one.members)}",
+        min_detail_level=TableDetailLevel.SMALL,
+    ),
     Column(title="FAILURES", text=lambda one: str(one.failures)),
-    Column(title="RESTARTS", text=lambda one: str(one.restarts), tier=TableTier.SMALL),
+    Column(title="RESTARTS", text=lambda one: str(one.restarts), min_detail_level=TableDetailLevel.SMALL),
     Column(title="LOAD", text=lambda one: format_decimal(one.load)),
-    replace(build_errors_column(lambda one: one.error_rate), tier=TableTier.MINI, is_informative=None),
+    replace(
+        build_error_rate_column(lambda one: one.error_rate),
+        min_detail_level=TableDetailLevel.MINI,
+        has_content_to_show=None,
+    ),
     Column(
         title="MEMBERS",
         text=lambda one: format_member_list(one.members) if one.members else f"none of {one.agent}",
-        is_flexible=True,
-        tier=TableTier.SMALL,
+        has_flexible_width=True,
+        min_detail_level=TableDetailLevel.SMALL,
     ),
 )

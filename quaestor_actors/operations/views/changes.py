@@ -20,11 +20,11 @@ from quaestor_actors.operations.views.text import format_timestamp
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.status import ConfigurationDocument
 
-TRIAL_RESULTS = frozenset({ConfigurationOutcome.TRIAL, ConfigurationOutcome.CANARY})
+IN_TRIAL_OUTCOMES = frozenset({ConfigurationOutcome.TRIAL, ConfigurationOutcome.CANARY})
 """The outcomes that mean a configuration is still being tried, so only some members may have it."""
 
 
-def format_change_lines(
+def format_config_change_lines(
     change: ConfigurationView | None,
     agents: Sequence[AgentView],
     now: float,
@@ -45,17 +45,17 @@ def format_change_lines(
     """
     there = "there " if is_elsewhere else ""
     trial = []
-    if change is not None and change.result in TRIAL_RESULTS and change.former is not None:
+    if change is not None and change.result in IN_TRIAL_OUTCOMES and change.former is not None:
         trial = [_describe_trial(change, agents, now, there)]
     if change is not None and change.result == ConfigurationOutcome.PAUSED:
         back = f"{there}`{format_advised_command('abort')}` brings back {change.former}"
-        return [f"{change.differs}; correct the files, or {back}", *format_refusal_lines(config_errors)]
+        return [f"{change.differs}; correct the files, or {back}", *format_config_error_lines(config_errors)]
     if config_errors or change is None or not change.differs:
-        return [*trial, *format_refusal_lines(config_errors)]
+        return [*trial, *format_config_error_lines(config_errors)]
     return [*trial, f"{change.differs}; {there}`{format_advised_command('apply')}` tries the files as they are"]
 
 
-def format_refusal_lines(config_errors: Sequence[str]) -> list[str]:
+def format_config_error_lines(config_errors: Sequence[str]) -> list[str]:
     """Return a line about the first error in the changed configuration files, or no line if they are valid."""
     if not config_errors:
         return []
@@ -111,7 +111,7 @@ def describe_settle_time(agents: Iterable[AgentView], now: float) -> str:
     return "" if settles_at is None else f"the first successor must serve for {max(1, ceil(settles_at - now))}s more"
 
 
-def build_change_document(change: ConfigurationView | None) -> ConfigurationDocument | None:
+def build_config_change_document(change: ConfigurationView | None) -> ConfigurationDocument | None:
     """Return the last configuration change as JSON data."""
     if change is None:
         return None

@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING
 
 from quaestor_actors.core.location import ClientTls, split_address
 from quaestor_actors.core.xds.bootstrap import ControlPlaneTarget
-from quaestor_actors.core.xds.names import CA_SECRET_NAME, CERTIFICATE_PROVIDER
+from quaestor_actors.core.xds.names import CA_SECRET_NAME, CERTIFICATE_PROVIDER_NAME
 
 if TYPE_CHECKING:
     from quaestor_actors.util.json_types import Json, JsonObject
 
-CONTROL_PLANE_CLUSTER = "quaestor"
+CONTROL_PLANE_CLUSTER_NAME = "quaestor"
 """The name of the Envoy cluster that points to the xDS control plane."""
 
 
@@ -26,7 +26,7 @@ def build_envoy_bootstrap(plane: ControlPlaneTarget) -> JsonObject:
     retry_policy = {"retry_back_off": {"base_interval": "0.1s", "max_interval": "2s"}}
     services: JsonObject = {
         "transport_api_version": "V3",
-        "grpc_services": [{"envoy_grpc": {"cluster_name": CONTROL_PLANE_CLUSTER, "retry_policy": retry_policy}}],
+        "grpc_services": [{"envoy_grpc": {"cluster_name": CONTROL_PLANE_CLUSTER_NAME, "retry_policy": retry_policy}}],
     }
     options = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
     return {
@@ -35,10 +35,10 @@ def build_envoy_bootstrap(plane: ControlPlaneTarget) -> JsonObject:
         # A copy, because YAML would write an alias for the same object.
         "cluster_manager": {"load_stats_config": {"api_type": "GRPC", **deepcopy(services)}},
         "static_resources": {
-            "secrets": _build_secrets(plane.service_tls),
+            "secrets": _build_tls_secrets(plane.service_tls),
             "clusters": [
                 {
-                    "name": CONTROL_PLANE_CLUSTER,
+                    "name": CONTROL_PLANE_CLUSTER_NAME,
                     "type": "STRICT_DNS",
                     # Otherwise only IPv6 is tried for a name that has both IPv4 and IPv6 addresses.
                     "dns_lookup_family": "ALL",
@@ -57,7 +57,7 @@ def build_envoy_bootstrap(plane: ControlPlaneTarget) -> JsonObject:
                     **_build_transport_socket(plane),
                     **_build_health_checks(plane),
                     "load_assignment": {
-                        "cluster_name": CONTROL_PLANE_CLUSTER,
+                        "cluster_name": CONTROL_PLANE_CLUSTER_NAME,
                         "endpoints": [
                             {
                                 "priority": number,
@@ -85,11 +85,11 @@ def _build_health_checks(plane: ControlPlaneTarget) -> JsonObject:
     return {"health_checks": [{**times, "tcp_health_check": {}}]}
 
 
-def _build_secrets(tls: ClientTls) -> list[JsonObject]:
+def _build_tls_secrets(tls: ClientTls) -> list[JsonObject]:
     """Return Envoy's static secrets for TLS services, under the names that the xDS clusters refer to."""
     secrets: list[JsonObject] = [{"name": CA_SECRET_NAME, "validation_context": _build_validation_context(tls)}]
     if tls.client_certificate is not None:
-        secrets.append({"name": CERTIFICATE_PROVIDER, "tls_certificate": _build_tls_certificate(tls)})
+        secrets.append({"name": CERTIFICATE_PROVIDER_NAME, "tls_certificate": _build_tls_certificate(tls)})
     return secrets
 
 

@@ -11,20 +11,25 @@ from typing import TYPE_CHECKING
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.hosts.selector import qualify_with_host
 from quaestor_actors.core.states import (
-    GroupEventState,
     MemberState,
+    PeerGroupEventState,
 )
 from quaestor_actors.operations.views.listing import (
     SCHEMA_VERSION,
     Colour,
     Column,
     OutputListing,
-    TableTier,
+    TableDetailLevel,
     TextSpan,
     build_host_field,
     choose_state_colour,
 )
-from quaestor_actors.operations.views.text import NO_VALUE, format_optional_number, format_state, format_timestamp
+from quaestor_actors.operations.views.text import (
+    MISSING_VALUE_TEXT,
+    format_optional_number,
+    format_state,
+    format_timestamp,
+)
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.listings import EventDocument, EventsDocument, HostEventDocument
@@ -34,9 +39,9 @@ _SUBJECT_WIDTH = 12
 _STATES_WIDTH = 24
 
 _PEER_STATE_COLOURS: dict[str, Colour] = {
-    GroupEventState.JOINED: Colour.GREEN,
-    GroupEventState.GONE: Colour.YELLOW,
-    GroupEventState.NO_LEADER: Colour.RED,
+    PeerGroupEventState.JOINED: Colour.GREEN,
+    PeerGroupEventState.GONE: Colour.YELLOW,
+    PeerGroupEventState.NO_LEADER: Colour.RED,
 }
 """The colour for each state in the events of a peer group.
 
@@ -84,31 +89,35 @@ def build_event_columns(zone: tzinfo | None) -> tuple[Column[Event], ...]:
         Column(
             title="DATE",
             text=lambda one: f"{_to_local_time(one.at, zone):%b %d}",
-            exact_text=lambda one: f"{_to_local_time(one.at, zone):%Y-%m-%d}",
-            tier=TableTier.CONDENSED,
+            tsv_text=lambda one: f"{_to_local_time(one.at, zone):%Y-%m-%d}",
+            min_detail_level=TableDetailLevel.CONDENSED,
         ),
         Column(
             title="TIME",
             text=lambda one: f"{_to_local_time(one.at, zone):%H:%M:%S}",
-            exact_text=lambda one: format_timestamp(one.at),
+            tsv_text=lambda one: format_timestamp(one.at),
         ),
-        Column(title="KIND", text=lambda one: one.kind.value, tier=TableTier.WIDE),
+        Column(title="KIND", text=lambda one: one.kind.value, min_detail_level=TableDetailLevel.WIDE),
         Column(title="WHO", text=lambda one: one.subject),
         Column(
             title="WAS",
-            text=lambda one: format_event_state(one, one.before or NO_VALUE),
-            exact_text=lambda one: one.before or NO_VALUE,
-            tier=TableTier.CONDENSED,
+            text=lambda one: format_event_state(one, one.before or MISSING_VALUE_TEXT),
+            tsv_text=lambda one: one.before or MISSING_VALUE_TEXT,
+            min_detail_level=TableDetailLevel.CONDENSED,
         ),
         Column(
             title="IS",
             text=lambda one: format_event_state(one, one.after),
-            exact_text=lambda one: one.after,
+            tsv_text=lambda one: one.after,
             colour=choose_event_colour,
         ),
-        Column(title="PID", text=lambda one: format_optional_number(one.pid), tier=TableTier.WIDE),
-        Column(title="INCARNATION", text=lambda one: format_optional_number(one.incarnation), tier=TableTier.WIDE),
-        Column(title="WHY", text=format_event_reason, exact_text=lambda one: one.reason, is_flexible=True),
+        Column(title="PID", text=lambda one: format_optional_number(one.pid), min_detail_level=TableDetailLevel.WIDE),
+        Column(
+            title="INCARNATION",
+            text=lambda one: format_optional_number(one.incarnation),
+            min_detail_level=TableDetailLevel.WIDE,
+        ),
+        Column(title="WHY", text=format_event_reason, tsv_text=lambda one: one.reason, has_flexible_width=True),
     )
 
 

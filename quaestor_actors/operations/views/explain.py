@@ -26,7 +26,7 @@ from quaestor_actors.core.states import (
     MemberState,
 )
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.views.changes import build_change_document, format_change_lines
+from quaestor_actors.operations.views.changes import build_config_change_document, format_config_change_lines
 from quaestor_actors.operations.views.events import (
     build_event_columns,
     build_event_document,
@@ -48,8 +48,12 @@ from quaestor_actors.operations.views.listing import (
     TextSpan,
     choose_state_colour,
 )
-from quaestor_actors.operations.views.next_step import describe_next_step, describe_state_reason, list_advice
-from quaestor_actors.operations.views.problems import MAX_PROBLEMS, find_member_problems, wrap_text
+from quaestor_actors.operations.views.next_step import (
+    describe_next_step,
+    describe_state_reason,
+    list_troubleshooting_advice,
+)
+from quaestor_actors.operations.views.problems import MAX_DISPLAYED_PROBLEMS, find_member_problems, wrap_text
 from quaestor_actors.operations.views.status import (
     build_actor_fields,
     build_agent_document,
@@ -58,21 +62,21 @@ from quaestor_actors.operations.views.status import (
     summarise_members,
 )
 from quaestor_actors.operations.views.text import escape_unprintable, format_clock_time, format_state, format_timestamp
-from quaestor_actors.operations.views.xds import XdsClientRow, build_client_document, list_rejection_facts
+from quaestor_actors.operations.views.xds import XdsClientRow, build_xds_client_document, list_rejection_facts
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.listings import (
         ExplainActorDocument,
         ExplainMemberDocument,
-        HostAnswerFields,
+        HostReachabilityFields,
     )
 
 _LABEL_WIDTH = 12
-MAX_EVENTS = 10
+MAX_DISPLAYED_EVENTS = 10
 """The maximum number of events that `quaestor explain` shows. Repeated failures count as one."""
-MAX_OUTPUT_LINES = 10
+MAX_DISPLAYED_OUTPUT_LINES = 10
 """The maximum number of output lines that `quaestor explain` shows. Repeated lines appear once."""
-_MAX_MEMBERS = 10
+_MAX_DISPLAYED_MEMBERS = 10
 """The maximum number of members that `quaestor explain` lists for an agent."""
 
 _NEXT_STEP_BY_ACTOR_STATE: dict[str, str] = {
@@ -82,7 +86,7 @@ _NEXT_STEP_BY_ACTOR_STATE: dict[str, str] = {
     ActorState.CRASHED: "another one, as soon as its process has ended",
 }
 
-Line = tuple[TextSpan, ...]
+StyledLine = tuple[TextSpan, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -110,7 +114,7 @@ class MemberExplanation:
     """The host of the member or agent, if the cluster has several hosts."""
     change: ConfigurationView | None = None
     """The host's last configuration change, or None if the cluster has no configuration files."""
-    rejecting_clients: tuple[XdsClientRow, ...] = ()
+    rejecting_xds_clients: tuple[XdsClientRow, ...] = ()
     """The xDS clients that reject a resource of the agent's services."""
 
     @property
@@ -156,10 +160,10 @@ def build_explain_listing(
     below = [*_format_output_lines(explanation), *_format_advice_lines(explanation, None if is_wide else width)]
     return OutputListing(
         columns=build_event_columns(zone),
-        rows=explanation.events[:MAX_EVENTS],
-        document=_build_document(explanation),
+        rows=explanation.events[:MAX_DISPLAYED_EVENTS],
+        document=_build_explain_document(explanation),
         header_lines=tuple("".join(text for text, _ in line) for line in (*above, *below)) if is_wide else (),
-        custom_lines=None
+        lines_instead_of_table=None
         if is_wide
         else (
             *above,
@@ -177,7 +181,7 @@ def find_actor(tree: TreeView, name: str) -> ActorView | None:
     return next((each for each in tree.actors if each.name in {name, f"actor/{name}"}), None)
 
 
-def build_actor_listing(
+def build_actor_explain_listing(
     explanation: ActorExplanation, *, width: int | None = None, is_wide: bool = False, zone: tzinfo | None = None
 ) -> OutputListing[Event]:
     """Build the output of `quaestor explain` for an actor.
@@ -206,13 +210,13 @@ def build_actor_listing(
         rows=explanation.events,
         document=_build_actor_document(explanation),
         header_lines=tuple("".join(text for text, _ in line) for line in above) if is_wide else (),
-        custom_lines=None
+        lines_instead_of_table=None
         if is_wide
         else (*above, *format_event_lines(explanation.events, explanation.now, has_subjects=False)),
     )
 
 
-def _format_title(explanation: MemberExplanation) -> Line:
+def _format_title(explanation: MemberExplanation) -> StyledLine:
     one = explanation.member
     if one is not None:
         return (
@@ -253,19 +257,19 @@ def _list_member_facts(explanation: MemberExplanation, one: MemberView) -> list[
         ("check", (one.check or "no result yet") + failed_checks),
         *([] if one.error_rate is None else [("errors", f"{describe_error_rate(one.error_rate)} of its recent calls")]),
         *([("beside it", one.beside)] if one.beside else []),
-        *_list_change_facts(explanation),
-        *list_rejection_facts(explanation.rejecting_clients),
+        *_list_config_change_facts(explanation),
+        *list_rejection_facts(explanation.rejecting_xds_clients),
         ("next", _describe_next_step(explanation, one)),
     ]
 
 
-def _list_change_facts(explanation: MemberExplanation) -> list[tuple[str, str]]:
+def _list_config_change_facts(explanation: MemberExplanation) -> list[tuple[str, str]]:
     """Return labelled lines on how the last configuration change affects the member or agent, if at all."""
     agent, change = explanation.agent, explanation.change
     if change is None or not (agent.affected or change.reason.startswith(f"{agent.agent}/")):
         return []
     if explanation.member is None or not agent.affected:
-        return [("change", line) for line in format_change_lines(change, [agent], explanation.now)]
+        return [("change", line) for line in format_config_change_lines(change, [agent], explanation.now)]
     is_new = explanation.member.is_changed
     has = f"{change.number}, which" if is_new else f"{change.former}, while {change.number}"
     return [("change", f"it has configuration {has} is on trial")]
@@ -312,8 +316,8 @@ def _list_agent_facts(explanation: MemberExplanation) -> list[tuple[str, str]]:
         facts.append(("to replace", ", ".join(agent.to_replace)))
     if agent.aborted:
         facts.append(("aborted", f"the last rolling restart: {agent.aborted}"))
-    facts += _list_change_facts(explanation)
-    facts += list_rejection_facts(explanation.rejecting_clients)
+    facts += _list_config_change_facts(explanation)
+    facts += list_rejection_facts(explanation.rejecting_xds_clients)
     if supervisor is not None:
         pid = f"pid {supervisor.pid}" if supervisor.pid is not None else "no process"
         facts.append(("supervisor", f"{format_state(supervisor.state)}, {pid}, restarts: {supervisor.restarts}"))
@@ -322,7 +326,7 @@ def _list_agent_facts(explanation: MemberExplanation) -> list[tuple[str, str]]:
     ordered = sorted(
         explanation.members, key=lambda one: (one.display_state == MemberState.SERVING, -(one.error_rate or 0.0))
     )
-    for number, one in enumerate(ordered[:_MAX_MEMBERS]):
+    for number, one in enumerate(ordered[:_MAX_DISPLAYED_MEMBERS]):
         label = "" if number else "members"
         state = (
             f"{format_state(one.display_state if one.job is None else one.state)} for "
@@ -330,14 +334,14 @@ def _list_agent_facts(explanation: MemberExplanation) -> list[tuple[str, str]]:
         )
         errors = "" if one.error_rate is None else f", errors {describe_error_rate(one.error_rate)}"
         facts.append((label, f"{one.member} {state}{errors}: {describe_state_reason(one, agent)}"))
-    if len(ordered) > _MAX_MEMBERS:
-        facts.append(("", f"and {len(ordered) - _MAX_MEMBERS} more"))
+    if len(ordered) > _MAX_DISPLAYED_MEMBERS:
+        facts.append(("", f"and {len(ordered) - _MAX_DISPLAYED_MEMBERS} more"))
     return facts
 
 
-def format_labelled_facts(facts: list[tuple[str, str]], width: int | None) -> list[Line]:
+def format_labelled_facts(facts: list[tuple[str, str]], width: int | None) -> list[StyledLine]:
     """Format (label, text) pairs as aligned lines, wrapped at `width` unless that is None."""
-    lines: list[Line] = []
+    lines: list[StyledLine] = []
     for label, text in facts:
         text_width = None if width is None else max(20, width - _LABEL_WIDTH - 2)
         # Escapes make a text longer.
@@ -347,12 +351,12 @@ def format_labelled_facts(facts: list[tuple[str, str]], width: int | None) -> li
     return lines
 
 
-def format_event_lines(events: Sequence[Event], now: float, *, has_subjects: bool) -> list[Line]:
+def format_event_lines(events: Sequence[Event], now: float, *, has_subjects: bool) -> list[StyledLine]:
     """Format the latest events with their ages under a title, collapsing repeated failures into one line."""
-    lines: list[Line] = [(("", None),), (("events, the newest first", None),)]
-    for each in fold_repeated_failures(events)[:MAX_EVENTS]:
-        event = each.event
-        if each.is_repeated:
+    lines: list[StyledLine] = [(("", None),), (("events, the newest first", None),)]
+    for each in fold_repeated_failures(events)[:MAX_DISPLAYED_EVENTS]:
+        event = each.newest_event
+        if each.has_repeated_failures:
             lines.append(_format_repeated_failures(each, now, has_subjects=has_subjects))
             continue
         subject = f"{event.subject}  " if has_subjects else ""
@@ -368,17 +372,17 @@ def format_event_lines(events: Sequence[Event], now: float, *, has_subjects: boo
     return lines if events else [*lines, (("  none", None),)]
 
 
-def _format_repeated_failures(each: FoldedEvent, now: float, *, has_subjects: bool) -> Line:
-    subject = f"{each.event.subject}  " if has_subjects else ""
-    when = f"{format_duration(now - each.event.at)} ago"
+def _format_repeated_failures(each: FoldedEvent, now: float, *, has_subjects: bool) -> StyledLine:
+    subject = f"{each.newest_event.subject}  " if has_subjects else ""
+    when = f"{format_duration(now - each.newest_event.at)} ago"
     return (
         (f"  {when:{_LABEL_WIDTH}}{subject}", None),
         (f"failed {each.failures} times since {format_clock_time(each.since)}", Colour.RED),
-        (f"  {extract_cause(each.event.reason)}", None),
+        (f"  {extract_cause(each.newest_event.reason)}", None),
     )
 
 
-def _format_advice_lines(explanation: MemberExplanation, width: int | None) -> list[Line]:
+def _format_advice_lines(explanation: MemberExplanation, width: int | None) -> list[StyledLine]:
     """Format the "what to do" section that ends the output of `quaestor explain`."""
     lines = [line for text in _list_advice(explanation) for line in wrap_text(text, width, first="  ")]
     return [(("", None),), (("what to do", None),), *(((line, None),) for line in lines)] if lines else []
@@ -386,31 +390,36 @@ def _format_advice_lines(explanation: MemberExplanation, width: int | None) -> l
 
 def _list_advice(explanation: MemberExplanation) -> list[str]:
     if explanation.member is not None:
-        return list_advice(explanation.member, explanation.agent, explanation.now, host=explanation.host_name)
-    found = find_member_problems(explanation.members, [explanation.agent], host=explanation.host_name)[:MAX_PROBLEMS]
+        return list_troubleshooting_advice(
+            explanation.member, explanation.agent, explanation.now, host=explanation.host_name
+        )
+    found = find_member_problems(explanation.members, [explanation.agent], host=explanation.host_name)[
+        :MAX_DISPLAYED_PROBLEMS
+    ]
     return [
         text
         for problem in found
         for text in (
-            f"{problem.names}: {problem.remedy}",
+            f"{problem.member_names_text}: {problem.remedy}",
             f"more about it: {format_advised_command('explain', problem.members[0])}",
         )
     ]
 
 
-def _format_output_lines(explanation: MemberExplanation) -> list[Line]:
+def _format_output_lines(explanation: MemberExplanation) -> list[StyledLine]:
     if explanation.output_path is None:
         return []
     repeated = count_repeated_tail_lines(explanation.output)
     title = "output (repeated)" if repeated else "output"
-    lines: list[Line] = [(("", None),), ((f"{title}, the last lines of {explanation.output_path}", None),)]
+    lines: list[StyledLine] = [(("", None),), ((f"{title}, the last lines of {explanation.output_path}", None),)]
     lines += [
-        ((f"  {line}", None),) for line in explanation.output[-min(repeated or MAX_OUTPUT_LINES, MAX_OUTPUT_LINES) :]
+        ((f"  {line}", None),)
+        for line in explanation.output[-min(repeated or MAX_DISPLAYED_OUTPUT_LINES, MAX_DISPLAYED_OUTPUT_LINES) :]
     ]
     return lines if explanation.output else [*lines, (("  none", None),)]
 
 
-def _build_document(explanation: MemberExplanation) -> ExplainMemberDocument:
+def _build_explain_document(explanation: MemberExplanation) -> ExplainMemberDocument:
     return {
         "schemaVersion": SCHEMA_VERSION,
         "cluster": explanation.cluster,
@@ -424,12 +433,12 @@ def _build_document(explanation: MemberExplanation) -> ExplainMemberDocument:
         "agent": build_agent_document(explanation.agent),
         "members": [build_member_document(each, explanation.now) for each in explanation.members],
         "supervisor": None if explanation.supervisor is None else build_actor_fields(explanation.supervisor),
-        "events": [build_event_document(event) for event in explanation.events[:MAX_EVENTS]],
+        "events": [build_event_document(event) for event in explanation.events[:MAX_DISPLAYED_EVENTS]],
         "advice": _list_advice(explanation),
-        "output": list(explanation.output[-MAX_OUTPUT_LINES:]),
+        "output": list(explanation.output[-MAX_DISPLAYED_OUTPUT_LINES:]),
         "output_path": explanation.output_path,
-        "change": build_change_document(explanation.change),
-        "clients": [build_client_document(each, explanation.now) for each in explanation.rejecting_clients],
+        "change": build_config_change_document(explanation.change),
+        "clients": [build_xds_client_document(each, explanation.now) for each in explanation.rejecting_xds_clients],
     }
 
 
@@ -457,5 +466,5 @@ def _build_actor_document(explanation: ActorExplanation) -> ExplainActorDocument
     }
 
 
-def _build_host_fields(host: HostView | None) -> HostAnswerFields:
+def _build_host_fields(host: HostView | None) -> HostReachabilityFields:
     return {} if host is None else {"cluster_host": host.name, "is_current": host.is_current}

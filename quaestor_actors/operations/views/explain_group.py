@@ -24,13 +24,13 @@ from quaestor_actors.operations.views.peers import (
     sort_peers,
     summarise_group,
 )
-from quaestor_actors.operations.views.peers_etcd import describe_etcd_host, describe_store_error
-from quaestor_actors.operations.views.text import NO_VALUE
+from quaestor_actors.operations.views.peers_etcd import describe_etcd_error, describe_etcd_host
+from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.peers_documents import GroupExplanationDocument
 
-MAX_MEMBERS = 10
+MAX_DISPLAYED_PEERS = 10
 """The maximum number of members that `quaestor explain` lists for a group."""
 
 ALREADY_LEADER_REASON = "it led already when the peers daemon started"
@@ -54,7 +54,7 @@ class GroupExplanation:
         return self.group.group if self.peer is None else f"{self.group.group}/{self.peer.identifier}"
 
 
-def is_relevant_event(event: Event, group: GroupView, peer: PeerView | None) -> bool:
+def is_event_about_group_or_peer(event: Event, group: GroupView, peer: PeerView | None) -> bool:
     """Return whether an event concerns the explained group or member.
 
     For a member, that includes the start and end of its terms as leader.
@@ -64,7 +64,7 @@ def is_relevant_event(event: Event, group: GroupView, peer: PeerView | None) -> 
     return event.subject == group.group and peer.identifier in {event.before, event.after}
 
 
-def build_group_listing(
+def build_group_explain_listing(
     explanation: GroupExplanation, *, width: int | None = None, is_wide: bool = False, zone: tzinfo | None = None
 ) -> OutputListing[Event]:
     """Build the output of `quaestor explain` for a peer group or one of its members.
@@ -79,9 +79,9 @@ def build_group_listing(
     return OutputListing(
         columns=build_event_columns(zone),
         rows=explanation.events,
-        document=_build_document(explanation),
+        document=_build_explain_document(explanation),
         header_lines=tuple("".join(text for text, _ in line) for line in above) if is_wide else (),
-        custom_lines=None
+        lines_instead_of_table=None
         if is_wide
         else (*above, *format_event_lines(explanation.events, explanation.now, has_subjects=has_subjects)),
     )
@@ -103,10 +103,10 @@ def _list_group_facts(explanation: GroupExplanation) -> list[tuple[str, str]]:
     group = explanation.group
     facts = _list_election_facts(explanation)
     peers = sort_peers(group)
-    for number, peer in enumerate(peers[:MAX_MEMBERS]):
+    for number, peer in enumerate(peers[:MAX_DISPLAYED_PEERS]):
         facts.append(("" if number else "members", _describe_peer(peer, explanation.now)))
-    if len(peers) > MAX_MEMBERS:
-        facts.append(("", f"and {len(peers) - MAX_MEMBERS} more: quaestor peers {group.group}"))
+    if len(peers) > MAX_DISPLAYED_PEERS:
+        facts.append(("", f"and {len(peers) - MAX_DISPLAYED_PEERS} more: quaestor peers {group.group}"))
     return [*facts, *_list_etcd_facts(group, explanation.now)]
 
 
@@ -119,13 +119,13 @@ def _list_election_facts(explanation: GroupExplanation) -> list[tuple[str, str]]
     return [
         ("why", group.leader_change_reason or ALREADY_LEADER_REASON),
         ("term", f"{group.token}; changes of leader since the peers daemon started: {group.leader_changes}"),
-        ("next", _describe_next_leaders(group)),
+        ("next", _describe_leader_candidates(group)),
     ]
 
 
-def _describe_next_leaders(group: GroupView) -> str:
+def _describe_leader_candidates(group: GroupView) -> str:
     followers = sorted(peer.identifier for peer in group.peers if peer.role == PeerRole.FOLLOWS)
-    if len(followers) > MAX_MEMBERS:
+    if len(followers) > MAX_DISPLAYED_PEERS:
         return f"when it ends, one of {len(followers)} others leads"
     return f"when it ends, one of these leads: {', '.join(followers)}" if followers else "no other member may lead"
 
@@ -150,7 +150,7 @@ def _list_peer_facts(explanation: GroupExplanation, peer: PeerView) -> list[tupl
             "process",
             f"pid {peer.pid} on {peer.machine}, joined {format_duration(explanation.now - peer.joined_at)} ago",
         ),
-        *([] if format_peer_address(peer) == NO_VALUE else [("address", format_peer_address(peer))]),
+        *([] if format_peer_address(peer) == MISSING_VALUE_TEXT else [("address", format_peer_address(peer))]),
         ("metadata", format_metadata(peer.metadata)),
         *_list_etcd_facts(group, explanation.now),
     ]
@@ -164,12 +164,12 @@ def _describe_peer(peer: PeerView, now: float) -> str:
 def _list_etcd_facts(group: GroupView, now: float) -> list[tuple[str, str]]:
     store = group.store
     left = "" if store.lease_left_s is None else f", {store.lease_left_s:.1f}s of {store.lease_s:g}s left of the lease"
-    status = describe_store_error(store) if store.last_error else f"answers{left}"
+    status = describe_etcd_error(store) if store.last_error else f"answers{left}"
     hosts = [("" if number else "hosts", describe_etcd_host(host, now)) for number, host in enumerate(store.hosts)]
     return [("etcd", f"{store.name} {status}"), *hosts]
 
 
-def _build_document(explanation: GroupExplanation) -> GroupExplanationDocument:
+def _build_explain_document(explanation: GroupExplanation) -> GroupExplanationDocument:
     """Return a group's explanation as JSON data with the same keys as a cluster member's explanation."""
     return {
         "schemaVersion": SCHEMA_VERSION,

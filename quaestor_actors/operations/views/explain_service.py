@@ -11,16 +11,16 @@ from quaestor_actors.actors.messages.view import LoadView, describe_error_rate
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.states import LocationEventState
 from quaestor_actors.operations.views.events import build_event_columns, build_event_document
-from quaestor_actors.operations.views.explain import MAX_EVENTS, format_event_lines, format_labelled_facts
+from quaestor_actors.operations.views.explain import MAX_DISPLAYED_EVENTS, format_event_lines, format_labelled_facts
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, OutputListing
 from quaestor_actors.operations.views.registry import RegistryEntry
 from quaestor_actors.operations.views.text import format_optional_timestamp
-from quaestor_actors.operations.views.xds import XdsClientRow, build_client_document, list_rejection_facts
+from quaestor_actors.operations.views.xds import XdsClientRow, build_xds_client_document, list_rejection_facts
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.listings import ExplainServiceDocument
 
-MAX_LOCATIONS = 10
+MAX_DISPLAYED_LOCATIONS = 10
 """The maximum number of locations that `quaestor explain` lists for a service."""
 
 
@@ -34,17 +34,17 @@ class ServiceExplanation:
     """The registered locations of the service."""
     loads: Mapping[str, LoadView]
     """The loads of the locations that are members of this cluster, by address."""
-    clients: tuple[XdsClientRow, ...]
+    xds_clients: tuple[XdsClientRow, ...]
     """The xDS clients that subscribe to the service."""
     events: tuple[Event, ...]
     """The recent events, newest first."""
     now: float
     """The current time, in seconds since the epoch."""
-    similar_service: str | None = None
+    similar_service_name: str | None = None
     """A registered service with a similar name, which the user or a client may have meant."""
 
 
-def build_service_listing(
+def build_service_explain_listing(
     explanation: ServiceExplanation, *, width: int | None = None, is_wide: bool = False, zone: tzinfo | None = None
 ) -> OutputListing[Event]:
     """Build the output of `quaestor explain` for a service.
@@ -52,26 +52,30 @@ def build_service_listing(
     `build_explain_listing` does the same for a member.
     """
     title = f"service {explanation.service}: {_format_count(len(explanation.entries), 'location')}"
-    if explanation.clients:
-        title += f", {_format_count(len(explanation.clients), 'xDS client')}"
+    if explanation.xds_clients:
+        title += f", {_format_count(len(explanation.xds_clients), 'xDS client')}"
     entries = sorted(
-        explanation.entries, key=lambda each: _rank_by_errors(explanation.loads.get(each.location.address))
+        explanation.entries, key=lambda each: _build_error_rate_sort_key(explanation.loads.get(each.location.address))
     )
-    locations = [_describe_location(each, explanation.loads) for each in entries[:MAX_LOCATIONS]]
-    if (rest := len(explanation.entries) - MAX_LOCATIONS) > 0:
+    locations = [_describe_location(each, explanation.loads) for each in entries[:MAX_DISPLAYED_LOCATIONS]]
+    if (rest := len(explanation.entries) - MAX_DISPLAYED_LOCATIONS) > 0:
         locations.append(f"and {rest} more: quaestor registry list")
     if not locations:
-        meant = "" if explanation.similar_service is None else f"; did the clients mean {explanation.similar_service}?"
+        meant = (
+            ""
+            if explanation.similar_service_name is None
+            else f"; did the clients mean {explanation.similar_service_name}?"
+        )
         locations = [f"none: no healthy member serves this name{meant}"]
     facts = [("" if number else "locations", text) for number, text in enumerate(locations)]
-    facts += list_rejection_facts(explanation.clients)
+    facts += list_rejection_facts(explanation.xds_clients)
     above = [((title, None),), *format_labelled_facts(facts, None if is_wide else width)]
     return OutputListing(
         columns=build_event_columns(zone),
-        rows=explanation.events[:MAX_EVENTS],
-        document=_build_document(explanation),
+        rows=explanation.events[:MAX_DISPLAYED_EVENTS],
+        document=_build_explain_document(explanation),
         header_lines=tuple("".join(text for text, _ in line) for line in above) if is_wide else (),
-        custom_lines=None
+        lines_instead_of_table=None
         if is_wide
         else (*above, *format_event_lines(explanation.events, explanation.now, has_subjects=True)),
     )
@@ -81,7 +85,7 @@ def _format_count(count: int, noun: str) -> str:
     return f"{count} {noun}{'' if count == 1 else 's'}"
 
 
-def _rank_by_errors(view: LoadView | None) -> tuple[bool, float]:
+def _build_error_rate_sort_key(view: LoadView | None) -> tuple[bool, float]:
     """Return a sort key that puts ejected locations first, then those that fail the most calls."""
     return (True, 0.0) if view is None else (view.ejected_at is None, -(view.error_rate or 0.0))
 
@@ -96,7 +100,7 @@ def _describe_location(entry: RegistryEntry, loads: Mapping[str, LoadView]) -> s
     return f"{address} ({entry.owner}): {state}{load}{errors}{why}"
 
 
-def _build_document(explanation: ServiceExplanation) -> ExplainServiceDocument:
+def _build_explain_document(explanation: ServiceExplanation) -> ExplainServiceDocument:
     """Return a service's explanation as JSON data with the same keys as a member's explanation."""
     return {
         "schemaVersion": SCHEMA_VERSION,
@@ -108,7 +112,7 @@ def _build_document(explanation: ServiceExplanation) -> ExplainServiceDocument:
         "agent": None,
         "members": [],
         "supervisor": None,
-        "events": [build_event_document(event) for event in explanation.events[:MAX_EVENTS]],
+        "events": [build_event_document(event) for event in explanation.events[:MAX_DISPLAYED_EVENTS]],
         "advice": [],
         "output": [],
         "output_path": None,
@@ -122,5 +126,5 @@ def _build_document(explanation: ServiceExplanation) -> ExplainServiceDocument:
             }
             for each in explanation.loads.values()
         ],
-        "clients": [build_client_document(each, explanation.now) for each in explanation.clients],
+        "clients": [build_xds_client_document(each, explanation.now) for each in explanation.xds_clients],
     }

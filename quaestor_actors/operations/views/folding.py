@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from quaestor_actors.core.event import Event
 
-_NUMBERS = re.compile(r"\d+")
+_DIGITS_PATTERN = re.compile(r"\d+")
 _MIN_REPEATED_LINES = 3
 
 
@@ -16,7 +16,7 @@ _MIN_REPEATED_LINES = 3
 class FoldedEvent:
     """A single event, or a series of one member's events collapsed because they share a failure cause."""
 
-    event: Event
+    newest_event: Event
     """The newest event of the collapsed series."""
     failures: int
     """The number of failures in the collapsed series of events."""
@@ -24,7 +24,7 @@ class FoldedEvent:
     """The time of the first failure, or the event's own time if nothing was collapsed."""
 
     @property
-    def is_repeated(self) -> bool:
+    def has_repeated_failures(self) -> bool:
         """Whether this entry stands for more than one failure."""
         return self.failures > 1
 
@@ -56,15 +56,15 @@ def fold_repeated_failures(events: Iterable[Event]) -> list[FoldedEvent]:
     for run in runs:
         failures = [event for event in run if event.failed]
         if len(failures) > 1:
-            found.append(FoldedEvent(event=run[0], failures=len(failures), since=failures[-1].at))
+            found.append(FoldedEvent(newest_event=run[0], failures=len(failures), since=failures[-1].at))
         else:
-            found += [FoldedEvent(event=event, failures=0, since=event.at) for event in run]
-    return sorted(found, key=lambda one: one.event.at, reverse=True)
+            found += [FoldedEvent(newest_event=event, failures=0, since=event.at) for event in run]
+    return sorted(found, key=lambda one: one.newest_event.at, reverse=True)
 
 
 def _normalise_cause(event: Event) -> str:
     """Return the cause of an event without ports, pids and times, which differ each time."""
-    return _NUMBERS.sub("", extract_cause(event.reason))
+    return _DIGITS_PATTERN.sub("", extract_cause(event.reason))
 
 
 def count_repeated_tail_lines(lines: Sequence[str]) -> int:
@@ -75,7 +75,7 @@ def count_repeated_tail_lines(lines: Sequence[str]) -> int:
     A service that fails again and again writes the same each time, with other times and pids. One or two lines do not
     count: they need little space, and may differ in what matters.
     """
-    texts = [_NUMBERS.sub("0", line) for line in lines]
+    texts = [_DIGITS_PATTERN.sub("0", line) for line in lines]
     best, covered = 0, 0
     for period in range(1, len(texts) // 2 + 1):
         alike = 0

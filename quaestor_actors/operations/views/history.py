@@ -14,14 +14,21 @@ from quaestor_actors.core.states import (
     ConfigurationOutcome,
 )
 from quaestor_actors.operations.views.explain import format_labelled_facts
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TableTier, TextSpan
-from quaestor_actors.operations.views.text import NO_VALUE, escape_unprintable, format_state, format_timestamp
+from quaestor_actors.operations.views.listing import (
+    SCHEMA_VERSION,
+    Colour,
+    Column,
+    OutputListing,
+    TableDetailLevel,
+    TextSpan,
+)
+from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, escape_unprintable, format_state, format_timestamp
 from quaestor_actors.operations.views.wrapping import wrap_coloured_line
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.listings import HistoryDocument
 
-_IN_FORCE = "in force"
+_IN_FORCE_LABEL = "in force"
 _RESULT_COLOURS: Final = {
     ConfigurationOutcome.TRIAL: Colour.YELLOW,
     ConfigurationOutcome.CANARY: Colour.YELLOW,
@@ -40,22 +47,22 @@ class HistoryRow:
     is_in_force: bool
 
     @property
-    def result(self) -> str:
+    def result_label(self) -> str:
         """The configuration's outcome as display text, such as `in force`."""
         is_proven = self.entry.result is ConfigurationOutcome.GOOD
-        return _IN_FORCE if self.is_in_force and is_proven else format_state(self.entry.result)
+        return _IN_FORCE_LABEL if self.is_in_force and is_proven else format_state(self.entry.result)
 
     @property
-    def colour(self) -> Colour | None:
+    def result_colour(self) -> Colour | None:
         """The colour of the outcome, or None for a good configuration that is no longer in force."""
-        return Colour.GREEN if self.result == _IN_FORCE else _RESULT_COLOURS.get(self.entry.result)
+        return Colour.GREEN if self.result_label == _IN_FORCE_LABEL else _RESULT_COLOURS.get(self.entry.result)
 
     @property
     def details(self) -> str:
         """The reason why the configuration failed, or else a summary of its changes."""
         if self.entry.reason:
             return self.entry.reason
-        first, *others = self.entry.actions or (NO_VALUE,)
+        first, *others = self.entry.actions or (MISSING_VALUE_TEXT,)
         return " ".join(first.split()) + (f", and {len(others)} more" if others else "")
 
 
@@ -74,12 +81,12 @@ def build_history_listing(
     return OutputListing(
         columns=_build_columns(zone),
         rows=rows,
-        document=_build_document(cluster, rows),
+        document=_build_history_document(cluster, rows),
         remarks=(*(() if rows else ("no history",)), *history.unreadable_files, *remarks),
     )
 
 
-def build_entry_listing(
+def build_history_entry_listing(
     history: ConfigurationHistory,
     entry: HistoryEntry,
     difference: Sequence[str],
@@ -109,7 +116,7 @@ def build_entry_listing(
         *(("link", f"{link} -> {release}") for link, release in entry.configuration.links.items()),
     ]
     lines: list[tuple[TextSpan, ...]] = [
-        ((f"configuration {entry.number} of {cluster}: ", None), (row.result, row.colour)),
+        ((f"configuration {entry.number} of {cluster}: ", None), (row.result_label, row.result_colour)),
         *format_labelled_facts(facts, width),
     ]
     if entry.actions:
@@ -119,12 +126,12 @@ def build_entry_listing(
     if entry.former is not None:
         title = f"difference to {entry.former}" if difference else f"no line differs from {entry.former}"
         lines += _format_section(title, difference, width)
-    document: HistoryDocument = {**_build_document(cluster, rows), "difference": list(difference)}
+    document: HistoryDocument = {**_build_history_document(cluster, rows), "difference": list(difference)}
     return OutputListing(
         columns=_build_columns(zone),
         rows=rows,
         document=document,
-        custom_lines=tuple(lines),
+        lines_instead_of_table=tuple(lines),
     )
 
 
@@ -150,7 +157,7 @@ def _describe_trial_duration(entry: HistoryEntry) -> str:
 
 
 def _build_rows(history: ConfigurationHistory, entries: Sequence[HistoryEntry]) -> list[HistoryRow]:
-    return [HistoryRow(entry=each, is_in_force=each == history.in_force) for each in entries]
+    return [HistoryRow(entry=each, is_in_force=each == history.entry_in_force) for each in entries]
 
 
 def _build_columns(zone: tzinfo | None) -> tuple[Column[HistoryRow], ...]:
@@ -159,13 +166,13 @@ def _build_columns(zone: tzinfo | None) -> tuple[Column[HistoryRow], ...]:
         Column(
             title="WHEN",
             text=lambda one: _format_time(one.entry.at, zone),
-            exact_text=lambda one: format_timestamp(one.entry.at),
-            tier=TableTier.SMALL,
+            tsv_text=lambda one: format_timestamp(one.entry.at),
+            min_detail_level=TableDetailLevel.SMALL,
         ),
-        Column(title="BY", text=lambda one: one.entry.by, tier=TableTier.CONDENSED),
-        Column(title="HOW", text=lambda one: one.entry.how, tier=TableTier.FULL),
-        Column(title="RESULT", text=lambda one: one.result, colour=lambda one: one.colour),
-        Column(title="DETAILS", text=lambda one: one.details, is_flexible=True),
+        Column(title="BY", text=lambda one: one.entry.by, min_detail_level=TableDetailLevel.CONDENSED),
+        Column(title="HOW", text=lambda one: one.entry.how, min_detail_level=TableDetailLevel.FULL),
+        Column(title="RESULT", text=lambda one: one.result_label, colour=lambda one: one.result_colour),
+        Column(title="DETAILS", text=lambda one: one.details, has_flexible_width=True),
     )
 
 
@@ -173,7 +180,7 @@ def _format_time(at: float, zone: tzinfo | None) -> str:
     return f"{datetime.fromtimestamp(at).astimezone(zone):%Y-%m-%d %H:%M:%S}"
 
 
-def _build_document(cluster: str, rows: Sequence[HistoryRow]) -> HistoryDocument:
+def _build_history_document(cluster: str, rows: Sequence[HistoryRow]) -> HistoryDocument:
     return {
         "schemaVersion": SCHEMA_VERSION,
         "cluster": cluster,

@@ -15,7 +15,7 @@ from quaestor_actors.operations.views.listing import (
     SCHEMA_VERSION,
     Column,
     OutputListing,
-    TableTier,
+    TableDetailLevel,
     build_since_column,
     build_state_column,
 )
@@ -25,7 +25,7 @@ from quaestor_actors.operations.views.status import (
     describe_host_differences,
     find_coordinator,
 )
-from quaestor_actors.operations.views.text import NO_VALUE
+from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.status import HostRowDocument, HostsDocument
@@ -40,15 +40,15 @@ class HostRow:
     """Whether this host is the coordinator; None if the coordinator is unknown."""
 
     @property
-    def serving_ratio(self) -> str:
+    def serving_ratio_text(self) -> str:
         """The number of the host's members that are serving, and the total: `3/4`."""
         if self.view.tree is None:
-            return NO_VALUE
+            return MISSING_VALUE_TEXT
         members = self.view.tree.members
         services = [member for member in members if member.job is None]
         return f"{sum(member.state == MemberState.SERVING for member in services)}/{len(services)}"
 
-    def describe_reason(self, now: float) -> str:
+    def describe_state_reason(self, now: float) -> str:
         """Return the reason for the host's state, with the age of its last answer if it is unresponsive."""
         is_old = not self.view.is_current and self.view.tree_at is not None
         last = f"members as of {format_duration(now - (self.view.tree_at or now))} ago" if is_old else ""
@@ -116,14 +116,14 @@ def _build_row_document(row: HostRow, now: float) -> HostRowDocument:
 def _build_columns(now: float) -> tuple[Column[HostRow], ...]:
     return (
         Column(title="HOST", text=lambda one: one.view.name),
-        Column(title="ADDRESS", text=lambda one: one.view.address, tier=TableTier.FULL),
+        Column(title="ADDRESS", text=lambda one: one.view.address, min_detail_level=TableDetailLevel.FULL),
         build_state_column(lambda one: one.view.state),
-        build_since_column(lambda one: one.view.since, now, tier=TableTier.CONDENSED),
-        Column(title="MEMBERS", text=lambda one: one.serving_ratio),
+        build_since_column(lambda one: one.view.since, now, tier=TableDetailLevel.CONDENSED),
+        Column(title="MEMBERS", text=lambda one: one.serving_ratio_text),
         Column(
             title="COORDINATOR",
-            text=lambda one: {True: "yes", False: NO_VALUE, None: "?"}[one.is_coordinator],
-            tier=TableTier.CONDENSED,
+            text=lambda one: {True: "yes", False: MISSING_VALUE_TEXT, None: "?"}[one.is_coordinator],
+            min_detail_level=TableDetailLevel.CONDENSED,
         ),
-        Column(title="WHY", text=lambda one: one.describe_reason(now), is_flexible=True),
+        Column(title="WHY", text=lambda one: one.describe_state_reason(now), has_flexible_width=True),
     )

@@ -19,24 +19,24 @@ from quaestor_actors.core.states import (
     AgentPhase,
     DisplayState,
     HealthCheckStatus,
-    HostPresence,
+    HostConnectionState,
     JobDisplayState,
     LocationEventState,
     MemberState,
 )
 from quaestor_actors.operations.views.text import (
     ELLIPSIS,
-    NO_VALUE,
+    MISSING_VALUE_TEXT,
     clip_to_width,
     escape_unprintable,
     format_state,
     format_timestamp,
-    measure_width,
+    measure_display_width,
     truncate,
 )
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.status import HostField
+    from quaestor_actors.operations.views.documents.status import ClusterHostField
 
 Row = TypeVar("Row")
 
@@ -46,12 +46,12 @@ SCHEMA_VERSION = 1
 COLUMN_GAP = 2
 """The number of terminal cells between two columns."""
 
-MIN_FLEXIBLE_WIDTH = 16
+MIN_FLEXIBLE_COLUMN_WIDTH = 16
 """The minimum width to which the flexible-width column is truncated.
 
 With less space, the table drops to the next lower detail level.
 """
-PREFERRED_PREFIX_WIDTHS = (48, 32, MIN_FLEXIBLE_WIDTH)
+PRIORITY_PREFIX_WIDTHS = (48, 32, MIN_FLEXIBLE_COLUMN_WIDTH)
 """The widths to reserve for the important start of the flexible-width column, tried in order.
 
 The first width that allows a detail level above the lowest is used. No prefix gets more than its own length.
@@ -71,12 +71,12 @@ class OutputFormat(StrEnum):
     """A header and rows, separated by tabs; not aligned."""
 
     @property
-    def is_for_people(self) -> bool:
+    def is_human_readable(self) -> bool:
         """Whether the format is a table for people to read, so that remarks are printed with it."""
         return self in {OutputFormat.TABLE, OutputFormat.WIDE}
 
 
-class TableTier(IntEnum):
+class TableDetailLevel(IntEnum):
     """A level of detail of a table, which decides the columns that it shows.
 
     Each column names the lowest level that shows it.
@@ -114,18 +114,18 @@ class Column(Generic[Row]):
     title: str
     text: Callable[[Row], str]
     """The function that returns a row's human-readable text for this column."""
-    tier: TableTier = TableTier.MINI
-    is_flexible: bool = False
+    min_detail_level: TableDetailLevel = TableDetailLevel.MINI
+    has_flexible_width: bool = False
     """Whether this column takes the remaining width and is truncated first.
 
     At most one column of a table is flexible.
     """
-    key_prefix: Callable[[Row], str] | None = None
+    priority_prefix: Callable[[Row], str] | None = None
     """The function that returns the start of a cell's text that should stay visible in a narrow table.
 
     Other columns are dropped to make space for it. It applies only to the flexible column.
     """
-    exact_text: Callable[[Row], str] | None = None
+    tsv_text: Callable[[Row], str] | None = None
     """The function that returns a row's value in TSV output, or None to use the human-readable text."""
     terminal_text: Callable[[Row], str] | None = None
     """The function that returns a row's text when the output is a terminal, or None to use `text`.
@@ -133,7 +133,7 @@ class Column(Generic[Row]):
     No program reads that output.
     """
     colour: Callable[[Row], Colour | None] | None = None
-    is_informative: Callable[[Row], bool] | None = None
+    has_content_to_show: Callable[[Row], bool] | None = None
     """The function that says whether a row has something worth showing in this column.
 
     The format `table` omits the column if no row has. With None, the column is never omitted for this reason.
@@ -158,13 +158,13 @@ class OutputListing(Generic[Row]):
     """
     header_lines: tuple[str, ...] = ()
     """The lines printed above the table in the human-readable formats."""
-    custom_lines: tuple[tuple[TextSpan, ...], ...] | None = None
+    lines_instead_of_table: tuple[tuple[TextSpan, ...], ...] | None = None
     """The lines to print instead of the table in the format `table`, or None to print the table."""
     remarks: tuple[str, ...] = ()
     """The remarks printed to standard error in the human-readable formats."""
 
 
-def build_host_field(host: str) -> HostField:
+def build_host_field(host: str) -> ClusterHostField:
     """Return the JSON field `cluster_host` for a host name, or no field if the name is empty.
 
     The name is empty in a cluster with a single host.
@@ -172,18 +172,24 @@ def build_host_field(host: str) -> HostField:
     return {"cluster_host": host} if host else {}
 
 
-def resolve_document(listing: OutputListing[Row]) -> Mapping[str, object]:
+def resolve_listing_document(listing: OutputListing[Row]) -> Mapping[str, object]:
     """Return a listing's data for JSON or YAML output, building it first if it is lazy."""
     return listing.document() if callable(listing.document) else listing.document
 
 
 # The outcomes of a job's runs are text here, as only some commands load `JobRunOutcome`.
-_SERVING_STATES = frozenset(
-    {MemberState.SERVING, ActorState.RUNNING, JobDisplayState.RUNNING, HostPresence.HERE, HostPresence.JOINED}
+_HEALTHY_STATES = frozenset(
+    {
+        MemberState.SERVING,
+        ActorState.RUNNING,
+        JobDisplayState.RUNNING,
+        HostConnectionState.HERE,
+        HostConnectionState.JOINED,
+    }
     | {LocationEventState.RESTORED, HealthCheckStatus.SERVING, "succeeded"}
 )
 _FAILED_STATES = frozenset(
-    {MemberState.FAILED, DisplayState.EJECTED, ActorState.CRASHED, AgentPhase.GAVE_UP, HostPresence.LOST}
+    {MemberState.FAILED, DisplayState.EJECTED, ActorState.CRASHED, AgentPhase.GAVE_UP, HostConnectionState.LOST}
     | {HealthCheckStatus.NOT_SERVING, HealthCheckStatus.UNREACHABLE, "missed"}
 )
 _INACTIVE_STATES = frozenset({MemberState.STOPPED, DisplayState.DONE, JobDisplayState.IDLE, JobDisplayState.PAUSED})
@@ -194,7 +200,7 @@ def choose_state_colour(state: str) -> Colour | None:
 
     Serving is green, failed is red, ended on purpose has no colour, and everything else is yellow.
     """
-    if state in _SERVING_STATES:
+    if state in _HEALTHY_STATES:
         return Colour.GREEN
     if state in _FAILED_STATES:
         return Colour.RED
@@ -207,21 +213,21 @@ def build_state_column(state: Callable[[Row], str], *, text: Callable[[Row], str
         title="STATE",
         text=lambda row: format_state(state(row)),
         terminal_text=text,
-        exact_text=state,
+        tsv_text=state,
         colour=lambda row: choose_state_colour(state(row)),
     )
 
 
-def build_since_column(since: Callable[[Row], float | None], now: float, *, tier: TableTier) -> Column[Row]:
+def build_since_column(since: Callable[[Row], float | None], now: float, *, tier: TableDetailLevel) -> Column[Row]:
     """Return the SINCE column, which shows how long a state has lasted.
 
     In TSV output it holds the time at which the state began.
     """
     return Column(
         title="SINCE",
-        text=lambda row: NO_VALUE if (at := since(row)) is None else format_duration(now - at),
-        exact_text=lambda row: NO_VALUE if (at := since(row)) is None else format_timestamp(at),
-        tier=tier,
+        text=lambda row: MISSING_VALUE_TEXT if (at := since(row)) is None else format_duration(now - at),
+        tsv_text=lambda row: MISSING_VALUE_TEXT if (at := since(row)) is None else format_timestamp(at),
+        min_detail_level=tier,
     )
 
 
@@ -249,7 +255,7 @@ def render_listing(
             body = render_wide_table(listing.columns, listing.rows, has_colours=has_colours)
             return "\n".join(_prepend_header(listing, body, width=None))
         case OutputFormat.JSON:
-            return json.dumps(resolve_document(listing), indent=None if is_compact else 2)
+            return json.dumps(resolve_listing_document(listing), indent=None if is_compact else 2)
         case OutputFormat.YAML:
             return _render_yaml(listing, is_one_of_many=is_compact)
         case OutputFormat.TSV:
@@ -259,10 +265,10 @@ def render_listing(
 
 
 def _render_table_or_lines(listing: OutputListing[Row], *, width: int | None, has_colours: bool) -> list[str]:
-    if listing.custom_lines is None:
+    if listing.lines_instead_of_table is None:
         body = render_table(listing.columns, listing.rows, width=width, has_colours=has_colours)
     else:
-        body = [render_line(pieces, width=width, has_colours=has_colours) for pieces in listing.custom_lines]
+        body = [render_line(pieces, width=width, has_colours=has_colours) for pieces in listing.lines_instead_of_table]
     return _prepend_header(listing, body, width=width)
 
 
@@ -275,7 +281,7 @@ def _render_yaml(listing: OutputListing[Row], *, is_one_of_many: bool) -> str:
     # Only this form needs the library.
     import yaml
 
-    plain = json.loads(json.dumps(resolve_document(listing)))
+    plain = json.loads(json.dumps(resolve_listing_document(listing)))
     text: str = yaml.safe_dump(plain, sort_keys=False, width=1_000_000, explicit_start=is_one_of_many)
     return text.rstrip("\n")
 
@@ -283,13 +289,13 @@ def _render_yaml(listing: OutputListing[Row], *, is_one_of_many: bool) -> str:
 def render_line(pieces: Sequence[TextSpan], *, width: int | None, has_colours: bool) -> str:
     """Join coloured spans into one line, cut to the width."""
     texts = [escape_unprintable(text) for text, _ in pieces]
-    needed = sum(map(measure_width, texts))
+    needed = sum(map(measure_display_width, texts))
     is_cut = width is not None and needed > width
     left = needed if width is None or not is_cut else width - 1
     line = ""
     for text, (_, colour) in zip(texts, pieces, strict=True):
         line += _apply_colour(clip_to_width(text, left), colour if has_colours else None)
-        left = max(0, left - measure_width(text))
+        left = max(0, left - measure_display_width(text))
     return line + ELLIPSIS if is_cut else line
 
 
@@ -301,12 +307,12 @@ def render_table(
     The result is empty if there are no rows.
     """
     informative_columns = [
-        column for column in columns if column.is_informative is None or any(map(column.is_informative, rows))
+        column for column in columns if column.has_content_to_show is None or any(map(column.has_content_to_show, rows))
     ]
     cells = _build_cells(informative_columns, rows, in_terminal=width is not None)
-    natural = _compute_natural_widths(cells)
-    indexes = _select_column_indexes(
-        informative_columns, natural, _measure_key_prefix(informative_columns, rows), width
+    natural = _compute_content_widths(cells)
+    indexes = _select_columns_that_fit(
+        informative_columns, natural, _measure_priority_prefix(informative_columns, rows), width
     )
     visible_columns = [informative_columns[at] for at in indexes]
     cells = [tuple(line[at] for at in indexes) for line in cells]
@@ -319,28 +325,28 @@ def render_table(
     )
 
 
-def _measure_key_prefix(columns: Sequence[Column[Row]], rows: Sequence[Row]) -> int:
-    """Return the width of the longest `key_prefix` of any cell, or 0 if no column defines one."""
+def _measure_priority_prefix(columns: Sequence[Column[Row]], rows: Sequence[Row]) -> int:
+    """Return the width of the longest `priority_prefix` of any cell, or 0 if no column defines one."""
     texts = (
-        escape_unprintable(column.key_prefix(row))
+        escape_unprintable(column.priority_prefix(row))
         for column in columns
-        if column.key_prefix is not None
+        if column.priority_prefix is not None
         for row in rows
     )
-    return max(map(measure_width, texts), default=0)
+    return max(map(measure_display_width, texts), default=0)
 
 
-def _select_column_indexes(
+def _select_columns_that_fit(
     columns: Sequence[Column[Row]], natural: Sequence[int], prefix_width: int, width: int | None
 ) -> list[int]:
     """Return the indexes of the columns to show, at the highest detail level that fits the width."""
-    for preferred_width in PREFERRED_PREFIX_WIDTHS:
-        least = max(MIN_FLEXIBLE_WIDTH, min(preferred_width, prefix_width))
-        for tier in (TableTier.FULL, TableTier.CONDENSED, TableTier.SMALL):
-            indexes = [at for at, column in enumerate(columns) if column.tier <= tier]
-            if width is None or _compute_min_width(columns, natural, indexes, least) <= width:
+    for preferred_width in PRIORITY_PREFIX_WIDTHS:
+        least = max(MIN_FLEXIBLE_COLUMN_WIDTH, min(preferred_width, prefix_width))
+        for tier in (TableDetailLevel.FULL, TableDetailLevel.CONDENSED, TableDetailLevel.SMALL):
+            indexes = [at for at, column in enumerate(columns) if column.min_detail_level <= tier]
+            if width is None or _compute_min_table_width(columns, natural, indexes, least) <= width:
                 return indexes
-    return [at for at, column in enumerate(columns) if column.tier is TableTier.MINI]
+    return [at for at, column in enumerate(columns) if column.min_detail_level is TableDetailLevel.MINI]
 
 
 def render_wide_table(columns: Sequence[Column[Row]], rows: Sequence[Row], *, has_colours: bool) -> list[str]:
@@ -349,7 +355,7 @@ def render_wide_table(columns: Sequence[Column[Row]], rows: Sequence[Row], *, ha
     The result is empty if there are no rows.
     """
     cells = _build_cells(columns, rows, in_terminal=False)
-    return _render_rows(columns, rows, cells, _compute_natural_widths(cells), has_colours=has_colours)
+    return _render_rows(columns, rows, cells, _compute_content_widths(cells), has_colours=has_colours)
 
 
 def render_tsv(columns: Sequence[Column[Row]], rows: Sequence[Row]) -> list[str]:
@@ -360,7 +366,7 @@ def render_tsv(columns: Sequence[Column[Row]], rows: Sequence[Row]) -> list[str]
     columns = sorted(columns, key=lambda column: column.is_last_in_tsv)
     lines = ["\t".join(column.title for column in columns)]
     for row in rows:
-        values = ((column.exact_text or column.text)(row) for column in columns)
+        values = ((column.tsv_text or column.text)(row) for column in columns)
         lines.append("\t".join(escape_unprintable(value.replace("\\", "\\\\")) for value in values))
     return lines
 
@@ -376,15 +382,15 @@ def _build_cells(columns: Sequence[Column[Row]], rows: Sequence[Row], *, in_term
     return [header, *(tuple(escape_unprintable(text(row)) for text in texts) for row in rows)]
 
 
-def _compute_natural_widths(cells: Sequence[Sequence[str]]) -> list[int]:
-    return [max(map(measure_width, column)) for column in zip(*cells, strict=True)]
+def _compute_content_widths(cells: Sequence[Sequence[str]]) -> list[int]:
+    return [max(map(measure_display_width, column)) for column in zip(*cells, strict=True)]
 
 
-def _compute_min_width(
+def _compute_min_table_width(
     columns: Sequence[Column[Row]], natural: Sequence[int], indexes: Sequence[int], flexible_width: int
 ) -> int:
     """Return the total width of the columns at these indexes, with the flexible column at its minimum."""
-    least = (min(natural[at], flexible_width) if columns[at].is_flexible else natural[at] for at in indexes)
+    least = (min(natural[at], flexible_width) if columns[at].has_flexible_width else natural[at] for at in indexes)
     return sum(least) + COLUMN_GAP * (len(indexes) - 1)
 
 
@@ -395,7 +401,7 @@ def _fit_column_widths(columns: Sequence[Column[Row]], natural: Sequence[int], w
     surplus = sum(natural) + COLUMN_GAP * (len(columns) - 1) - width
     widths, left = [], width
     for column, wanted in zip(columns, natural, strict=True):
-        size = max(0, wanted - max(0, surplus)) if column.is_flexible else wanted
+        size = max(0, wanted - max(0, surplus)) if column.has_flexible_width else wanted
         widths.append(max(0, min(size, left)))
         left -= widths[-1] + COLUMN_GAP
     return widths
@@ -424,6 +430,6 @@ def _pad_cells(cells: Sequence[str], widths: Sequence[int], colours: Sequence[Co
     end = max((at for at, cell in enumerate(cells) if cell), default=-1)
     line = ""
     for at, (cell, width) in enumerate(zip(cells[: end + 1], widths, strict=False)):
-        padding = " " * (width - measure_width(cell) + COLUMN_GAP) if at < end else ""
+        padding = " " * (width - measure_display_width(cell) + COLUMN_GAP) if at < end else ""
         line += _apply_colour(cell, None if colours is None else colours[at]) + padding
     return line

@@ -15,10 +15,10 @@ from quaestor_actors.core.states import (
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.views.folding import extract_cause
 from quaestor_actors.operations.views.problems import find_member_problems, find_missing_prerequisite
-from quaestor_actors.operations.views.text import NO_VALUE
+from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
 
-_TENTHS_BELOW_S = 10.0
-RECENT_FAILURE_S = 3600.0
+_SHOW_TENTHS_BELOW_S = 10.0
+RECENT_FAILURE_WINDOW_S = 3600.0
 """The seconds for which a member is flagged after a failure, even if it is serving again."""
 
 
@@ -50,7 +50,7 @@ def describe_next_step(  # noqa: C901, PLR0911 - a table
         format_time: returns the words for a time; None: they say how soon it is.
     """
     format_time = format_time or (lambda at: _format_due_time(at - now))
-    due = NO_VALUE if member_view.deadline is None else format_time(member_view.deadline)
+    due = MISSING_VALUE_TEXT if member_view.deadline is None else format_time(member_view.deadline)
     match member_view.state:
         case MemberState.STOPPED | MemberState.SERVING if member_view.job is not None:
             return _describe_next_run(member_view.member, member_view.job, host, format_time)
@@ -71,12 +71,12 @@ def describe_next_step(  # noqa: C901, PLR0911 - a table
         case MemberState.BACKING_OFF:
             return f"next try {due}"
         case MemberState.DRAINED | MemberState.STOPPED | MemberState.FAILED:
-            return _describe_inactive_member(member_view, host)
+            return _describe_inactive_next_step(member_view, host)
         case _:
-            return _describe_recycling(member_view, format_time)
+            return _describe_planned_recycling(member_view, format_time)
 
 
-def list_advice(member_view: MemberView, agent: AgentView, now: float, *, host: str = "") -> list[str]:
+def list_troubleshooting_advice(member_view: MemberView, agent: AgentView, now: float, *, host: str = "") -> list[str]:
     """Return advice for a member that is failing or has failed recently, or an empty list if it is healthy."""
     if member_view.state == MemberState.PENDING and agent.waits_for:
         others = dict.fromkeys(each.partition(" ")[0] for each in agent.waits_for)
@@ -85,7 +85,7 @@ def list_advice(member_view: MemberView, agent: AgentView, now: float, *, host: 
             for other in others
         ]
     found = find_member_problems([member_view], [agent])
-    if not found and (member_view.failed_at is None or now - member_view.failed_at >= RECENT_FAILURE_S):
+    if not found and (member_view.failed_at is None or now - member_view.failed_at >= RECENT_FAILURE_WINDOW_S):
         return []
     name = qualify_with_host(member_view.member, host)
     fix = suggest_remedy(found[0].reason if found else extract_cause(member_view.last_failure), agent.agent)
@@ -126,7 +126,7 @@ def _describe_next_run(member: str, job: JobView, host: str, format_time: Callab
     return f"next run {format_time(job.next_at)}"
 
 
-def _describe_inactive_member(member_view: MemberView, host: str) -> str:
+def _describe_inactive_next_step(member_view: MemberView, host: str) -> str:
     start = format_advised_command("start", qualify_with_host(member_view.member, host))
     if member_view.completed:
         return f"nothing, as its work is done; to run it again: {start}"
@@ -136,7 +136,7 @@ def _describe_inactive_member(member_view: MemberView, host: str) -> str:
     return f"{first}nothing, until you put it back: {start}"
 
 
-def _describe_recycling(member_view: MemberView, format_time: Callable[[float], str]) -> str:
+def _describe_planned_recycling(member_view: MemberView, format_time: Callable[[float], str]) -> str:
     if member_view.due is not None:
         return f"replaced as soon as it is idle: {member_view.due}"
     if member_view.recycle_at is None:
@@ -147,4 +147,4 @@ def _describe_recycling(member_view: MemberView, format_time: Callable[[float], 
 def _format_due_time(seconds: float) -> str:
     if seconds <= 0:
         return "now"
-    return f"in {seconds:.1f}s" if seconds < _TENTHS_BELOW_S else f"in {format_duration(seconds)}"
+    return f"in {seconds:.1f}s" if seconds < _SHOW_TENTHS_BELOW_S else f"in {format_duration(seconds)}"

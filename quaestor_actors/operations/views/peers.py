@@ -16,16 +16,16 @@ from quaestor_actors.operations.views.listing import (
     Colour,
     Column,
     OutputListing,
-    TableTier,
+    TableDetailLevel,
     build_since_column,
 )
 from quaestor_actors.operations.views.peers_etcd import (
-    StoreView,
-    build_store_document,
-    format_store_problems,
-    parse_store,
+    GroupEtcdView,
+    build_group_etcd_document,
+    format_etcd_problems,
+    parse_group_etcd,
 )
-from quaestor_actors.operations.views.text import NO_VALUE, format_timestamp
+from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, format_timestamp
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.snapshot import DaemonSnapshot, GroupSnapshot, LeaderSnapshot, PeerSnapshot
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from quaestor_actors.util.json_types import JsonObject
 
 
-MAX_GROUP_LINES = 5
+MAX_GROUPS_IN_STATUS = 5
 """The maximum number of groups for which `quaestor status` prints a line."""
 
 
@@ -80,7 +80,7 @@ class GroupView:
     """A snapshot of a peer group with its members and leader, for display."""
 
     group: str
-    store: StoreView
+    store: GroupEtcdView
     leader: PeerView | None
     token: int | None
     """The fencing token of the current term."""
@@ -103,7 +103,7 @@ def parse_groups(reply: DaemonSnapshot) -> tuple[GroupView, ...]:
     """
     found: dict[tuple[object, ...], GroupView] = {}
     for store in reply["stores"]:
-        view = parse_store(store)
+        view = parse_group_etcd(store)
         for document in store["groups"]:
             group = _parse_group(document, view)
             if not group.peers:
@@ -114,10 +114,10 @@ def parse_groups(reply: DaemonSnapshot) -> tuple[GroupView, ...]:
     return tuple(sorted(found.values(), key=lambda one: (one.group, one.store.name)))
 
 
-def _parse_group(document: GroupSnapshot, store: StoreView) -> GroupView:
-    leader = document["leader"] if store.is_current else None
+def _parse_group(document: GroupSnapshot, store: GroupEtcdView) -> GroupView:
+    leader = document["leader"] if store.are_leaders_known else None
     peers = [_parse_peer(each, leader) for each in document["peers"]]
-    if not store.is_current:
+    if not store.are_leaders_known:
         peers = [
             replace(each, role=PeerRole.UNKNOWN, since=None) if each.role == PeerRole.LEADS else each for each in peers
         ]
@@ -184,7 +184,7 @@ class PeerRow:
 
 
 def build_peers_listing(
-    groups: Sequence[GroupView], stores: Sequence[StoreView], *, now: float, remarks: Sequence[str] = ()
+    groups: Sequence[GroupView], stores: Sequence[GroupEtcdView], *, now: float, remarks: Sequence[str] = ()
 ) -> OutputListing[PeerRow]:
     """Build the table of all group members, with each group's leader first.
 
@@ -198,13 +198,13 @@ def build_peers_listing(
     document: PeersDocument = {
         "schemaVersion": SCHEMA_VERSION,
         "groups": [build_group_document(group, now) for group in groups],
-        "etcds": [build_store_document(each) for each in stores],
+        "etcds": [build_group_etcd_document(each) for each in stores],
     }
     return OutputListing(
         columns=_build_columns(now),
         rows=rows,
         document=document,
-        header_lines=format_store_problems(stores, now),
+        header_lines=format_etcd_problems(stores, now),
         remarks=(
             *(
                 f"{group.group} has no leader: {explain_missing_leader(group)}"
@@ -242,28 +242,36 @@ def _build_columns(now: float) -> tuple[Column[PeerRow], ...]:
     return (
         Column(title="GROUP", text=lambda one: one.group.group),
         Column(title="MEMBER", text=lambda one: one.peer.identifier),
-        Column(title="HOST", text=lambda one: one.peer.machine or NO_VALUE, tier=TableTier.CONDENSED),
+        Column(
+            title="HOST",
+            text=lambda one: one.peer.machine or MISSING_VALUE_TEXT,
+            min_detail_level=TableDetailLevel.CONDENSED,
+        ),
         Column(
             title="ROLE",
             text=lambda one: one.peer.role,
             colour=lambda one: _ROLE_COLOURS.get(one.peer.role),
         ),
-        build_since_column(lambda one: one.peer.since, now, tier=TableTier.CONDENSED),
-        Column(title="PID", text=lambda one: str(one.peer.pid or NO_VALUE), tier=TableTier.FULL),
-        Column(title="ADDRESS", text=lambda one: format_peer_address(one.peer), tier=TableTier.WIDE),
-        Column(title="ETCD", text=lambda one: one.group.store.name, tier=TableTier.WIDE),
+        build_since_column(lambda one: one.peer.since, now, tier=TableDetailLevel.CONDENSED),
+        Column(
+            title="PID",
+            text=lambda one: str(one.peer.pid or MISSING_VALUE_TEXT),
+            min_detail_level=TableDetailLevel.FULL,
+        ),
+        Column(title="ADDRESS", text=lambda one: format_peer_address(one.peer), min_detail_level=TableDetailLevel.WIDE),
+        Column(title="ETCD", text=lambda one: one.group.store.name, min_detail_level=TableDetailLevel.WIDE),
         Column(
             title="METADATA",
             text=lambda one: format_metadata(one.peer.metadata),
-            exact_text=lambda one: json.dumps(dict(one.peer.metadata), separators=(",", ":")),
-            is_flexible=True,
+            tsv_text=lambda one: json.dumps(dict(one.peer.metadata), separators=(",", ":")),
+            has_flexible_width=True,
         ),
     )
 
 
 def format_peer_address(peer: PeerView) -> str:
     """Return the address at which others reach a member: its host, and its port if it has given one."""
-    return join_address(peer.host, peer.port) if peer.port else peer.host or NO_VALUE
+    return join_address(peer.host, peer.port) if peer.port else peer.host or MISSING_VALUE_TEXT
 
 
 def format_metadata(metadata: JsonObject) -> str:
@@ -272,21 +280,23 @@ def format_metadata(metadata: JsonObject) -> str:
         key: value if isinstance(value, str) else json.dumps(value, separators=(",", ":"))
         for key, value in metadata.items()
     }
-    return " ".join(f"{key}={value}" for key, value in texts.items()) or NO_VALUE
+    return " ".join(f"{key}={value}" for key, value in texts.items()) or MISSING_VALUE_TEXT
 
 
 # Lines for `quaestor status`
 
 
-def format_group_lines(groups: Sequence[GroupView], stores: Sequence[StoreView], now: float) -> tuple[str, ...]:
+def format_group_status_lines(
+    groups: Sequence[GroupView], stores: Sequence[GroupEtcdView], now: float
+) -> tuple[str, ...]:
     """Return one summary line per peer group for `quaestor status`.
 
-    Groups without a leader come first. Groups beyond `MAX_GROUP_LINES` are only counted.
+    Groups without a leader come first. Groups beyond `MAX_GROUPS_IN_STATUS` are only counted.
     """
     ordered = sorted(groups, key=lambda one: one.leader is not None or not has_elections(one))
-    visible_groups, left = ordered[:MAX_GROUP_LINES], len(ordered) - MAX_GROUP_LINES
+    visible_groups, left = ordered[:MAX_GROUPS_IN_STATUS], len(ordered) - MAX_GROUPS_IN_STATUS
     lines = [
-        *format_store_problems(stores, now),
+        *format_etcd_problems(stores, now),
         *(f"group {group.group}: {summarise_group(group, now)}" for group in visible_groups),
     ]
     return (*lines, f"{left} more: `quaestor peers` shows all groups") if left > 0 else tuple(lines)

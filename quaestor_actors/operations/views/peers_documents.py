@@ -8,7 +8,7 @@ Only type checkers need this module: import it under `TYPE_CHECKING`.
 from collections.abc import Mapping, Sequence
 from typing import Never, TypedDict
 
-from quaestor_actors.cluster.snapshot import SpaceSnapshot
+from quaestor_actors.cluster.snapshot import EtcdSpaceSnapshot
 from quaestor_actors.util.json_types import JsonObject
 
 
@@ -69,7 +69,7 @@ class GroupEtcdDocument(TypedDict):
     lease_left_s: float | None
     hosts: list[GroupEtcdHostDocument]
     waiting: list[WaitingMemberDocument]
-    space: SpaceSnapshot | None
+    space: EtcdSpaceSnapshot | None
 
 
 class PeersDocument(TypedDict):

@@ -11,15 +11,15 @@ from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.etcd.majority import compute_majority, format_address_list
 from quaestor_actors.core.etcd.space import (
     DatabaseSpace,
-    describe_built_in_shortage,
+    describe_built_in_space_warning,
     is_database_full_error,
-    parse_space,
+    parse_database_space,
 )
 from quaestor_actors.core.peers.space_snapshot import describe_database_space
 from quaestor_actors.operations.views.text import format_timestamp
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.snapshot import DaemonSnapshot, StoreSnapshot
+    from quaestor_actors.cluster.snapshot import DaemonEtcdSnapshot, DaemonSnapshot
     from quaestor_actors.operations.views.peers_documents import GroupEtcdDocument
 
 
@@ -39,7 +39,7 @@ class EtcdHostView:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StoreView:
+class GroupEtcdView:
     """The state of the etcd that stores peer groups, as the peers daemon reports it."""
 
     name: str
@@ -54,7 +54,7 @@ class StoreView:
 
     It is empty for an etcd that the hosts do not run jointly.
     """
-    waiting_members: tuple[tuple[str, int], ...] = ()
+    members_waiting_to_join: tuple[tuple[str, int], ...] = ()
     """The name (`GROUP/MEMBER`) and pid of each local member that has not joined its group yet."""
     space: DatabaseSpace | None = None
     """The space that the etcd's database uses on this host.
@@ -63,7 +63,7 @@ class StoreView:
     """
 
     @property
-    def is_current(self) -> bool:
+    def are_leaders_known(self) -> bool:
         """Whether the reported group leaders are still valid.
 
         If etcd does not answer, they stay valid until this host's lease expires.
@@ -76,17 +76,17 @@ class StoreView:
         return tuple(each for each in self.hosts if each.state == EtcdHostState.LOST)
 
 
-def parse_stores(reply: DaemonSnapshot) -> tuple[StoreView, ...]:
+def parse_group_etcds(reply: DaemonSnapshot) -> tuple[GroupEtcdView, ...]:
     """Parse the state of each etcd in the peers daemon's status reply."""
-    return tuple(map(parse_store, reply["stores"]))
+    return tuple(map(parse_group_etcd, reply["stores"]))
 
 
-def parse_store(document: StoreSnapshot) -> StoreView:
+def parse_group_etcd(document: DaemonEtcdSnapshot) -> GroupEtcdView:
     """Parse the state of one etcd from the peers daemon's status reply.
 
     The daemon may be of an earlier version.
     """
-    return StoreView(
+    return GroupEtcdView(
         name=document["etcd"],
         lease_s=document["lease_s"],
         lease_left_s=document["lease_left_s"],
@@ -95,31 +95,31 @@ def parse_store(document: StoreSnapshot) -> StoreView:
             EtcdHostView(address=each["address"], is_local=each["is_here"], state=each["state"], since=each["since"])
             for each in document.get("hosts", ())
         ),
-        waiting_members=tuple(
+        members_waiting_to_join=tuple(
             (f"{each['group']}/{each['identifier']}", each["pid"]) for each in document.get("waiting", ())
         ),
-        space=parse_space(document.get("space")),
+        space=parse_database_space(document.get("space")),
     )
 
 
-def format_store_problems(stores: Iterable[StoreView], now: float) -> tuple[str, ...]:
+def format_etcd_problems(stores: Iterable[GroupEtcdView], now: float) -> tuple[str, ...]:
     """Return one line for each problem of an etcd or of the hosts that run it."""
     lines = []
     for store in stores:
         if store.last_error:
-            lines.append(f"etcd ({store.name}) {describe_store_error(store)}")
+            lines.append(f"etcd ({store.name}) {describe_etcd_error(store)}")
         elif store.lost_hosts:
             lines.append(_describe_lost_hosts(store, now))
-        if (shortage := describe_built_in_shortage(store.space)) is not None:
+        if (shortage := describe_built_in_space_warning(store.space)) is not None:
             lines.append(f"{store.name}: {'; '.join(shortage)}")
-        if store.waiting_members:
-            members = ", ".join(f"{name} (pid {pid})" for name, pid in store.waiting_members)
+        if store.members_waiting_to_join:
+            members = ", ".join(f"{name} (pid {pid})" for name, pid in store.members_waiting_to_join)
             lines.append(f"not joined yet: {members}")
     # Members with different leases have their etcd several times.
     return tuple(dict.fromkeys(lines))
 
 
-def describe_store_error(store: StoreView) -> str:
+def describe_etcd_error(store: GroupEtcdView) -> str:
     """Return what is wrong with an etcd, and what that means for its groups."""
     left = store.lease_left_s
     if is_database_full_error(store.last_error):
@@ -128,7 +128,7 @@ def describe_store_error(store: StoreView) -> str:
     return f"does not answer, and {leaders}: {store.last_error}"
 
 
-def _describe_lost_hosts(store: StoreView, now: float) -> str:
+def _describe_lost_hosts(store: GroupEtcdView, now: float) -> str:
     """Describe which etcd hosts do not answer, and how many more the quorum can lose."""
     lost, hosts = store.lost_hosts, len(store.hosts)
     missing = f"host {describe_etcd_host(lost[0], now)}"
@@ -158,7 +158,7 @@ def describe_etcd_host(host: EtcdHostView, now: float) -> str:
     return f"{host.address} {text}"
 
 
-def build_store_document(store: StoreView) -> GroupEtcdDocument:
+def build_group_etcd_document(store: GroupEtcdView) -> GroupEtcdDocument:
     """Return the state of the groups' etcd as JSON data."""
     return {
         "etcd": store.name,
@@ -174,6 +174,6 @@ def build_store_document(store: StoreView) -> GroupEtcdDocument:
             }
             for each in store.hosts
         ],
-        "waiting": [{"member": name, "pid": pid} for name, pid in store.waiting_members],
+        "waiting": [{"member": name, "pid": pid} for name, pid in store.members_waiting_to_join],
         "space": describe_database_space(store.space),
     }

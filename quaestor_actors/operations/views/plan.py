@@ -13,7 +13,7 @@ from quaestor_actors.core.changes.plan import ChangePlan, PlanAction, summarize_
 from quaestor_actors.core.hosts.selector import qualify_with_host
 from quaestor_actors.core.states import (
     MemberState,
-    PlanVerb,
+    PlanActionKind,
 )
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, OutputListing
 from quaestor_actors.operations.views.status import sort_members
@@ -21,8 +21,8 @@ from quaestor_actors.operations.views.text import escape_unprintable, format_sta
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.listings import (
-        ActionDocument,
-        ActionFields,
+        PlanActionDocument,
+        PlanActionFields,
         PlanDocument,
         PlanHostField,
     )
@@ -30,17 +30,17 @@ if TYPE_CHECKING:
 _COLUMNS: tuple[Column[PlanAction], ...] = (
     Column(title="ACTION", text=lambda one: one.verb),
     Column(title="SUBJECT", text=lambda one: one.subject),
-    Column(title="WHY", text=lambda one: one.detail, is_flexible=True),
+    Column(title="WHY", text=lambda one: one.detail, has_flexible_width=True),
 )
 
-_INDENT = " " * 9
+_CONTINUATION_INDENT = " " * 9
 """The indent of continuation lines, which aligns them with the subject."""
 
-_ACTION_BY_STATE: dict[str, str] = {
-    MemberState.PENDING: PlanVerb.START.value,
-    MemberState.STARTING: PlanVerb.START.value,
-    MemberState.DRAINING: PlanVerb.STOP.value,
-    MemberState.STOPPING: PlanVerb.STOP.value,
+_ACTION_BY_MEMBER_STATE: dict[str, str] = {
+    MemberState.PENDING: PlanActionKind.START.value,
+    MemberState.STARTING: PlanActionKind.START.value,
+    MemberState.DRAINING: PlanActionKind.STOP.value,
+    MemberState.STOPPING: PlanActionKind.STOP.value,
 }
 """The action that is in progress for a member, by the member's state."""
 
@@ -49,16 +49,18 @@ def list_unfinished_actions(tree: TreeView) -> tuple[PlanAction, ...]:
     """Return the starts, stops and replacements that the configuration in force still needs."""
     to_replace = {name for agent in tree.agents for name in agent.to_replace}
     return tuple(
-        PlanAction(subject=one.member, verb=PlanVerb.REPLACE.value, detail=_describe_progress(one))
+        PlanAction(subject=one.member, verb=PlanActionKind.REPLACE.value, detail=_describe_action_progress(one))
         if one.member in to_replace
-        else PlanAction(subject=one.member, verb=_ACTION_BY_STATE[one.state], detail=_describe_progress(one))
+        else PlanAction(
+            subject=one.member, verb=_ACTION_BY_MEMBER_STATE[one.state], detail=_describe_action_progress(one)
+        )
         for one in sort_members(tree)
-        if one.member in to_replace or one.state in _ACTION_BY_STATE
+        if one.member in to_replace or one.state in _ACTION_BY_MEMBER_STATE
     )
 
 
-def _describe_progress(one: MemberView) -> str:
-    if one.state in _ACTION_BY_STATE:
+def _describe_action_progress(one: MemberView) -> str:
+    if one.state in _ACTION_BY_MEMBER_STATE:
         return f"under way: {format_state(one.state)}: {one.reason}"
     return "not begun, as it is not its turn yet"
 
@@ -85,20 +87,20 @@ def build_plan_listing(
         host: the host that would make the changes, if there are several to show.
     """
     rows = add_host_to_subjects((*plan.actions, *unfinished_actions), host)
-    step_lines = list_steps(plan, host) if plan.actions else [describe_empty_plan(file, unfinished_actions)]
+    step_lines = format_plan_steps(plan, host) if plan.actions else [describe_empty_plan(file, unfinished_actions)]
     if plan.actions and not host:
         step_lines.append(f"digest: {compute_plan_digest(plan)}")
     return OutputListing(
         columns=_COLUMNS,
         rows=rows,
-        document=_build_document({host: plan}, cluster, compute_plan_digest(plan), unfinished_actions),
+        document=_build_plan_document({host: plan}, cluster, compute_plan_digest(plan), unfinished_actions),
         # Lines without a header: scripts and people rely on this form.
-        custom_lines=tuple(
+        lines_instead_of_table=tuple(
             ((line, None),)
             for action in add_host_to_subjects(
                 (*summarize_actions(plan.actions), *summarize_actions(unfinished_actions)), host
             )
-            for line in _wrap_action(str(action), width)
+            for line in _wrap_action_text(str(action), width)
         ),
         remarks=(*remarks, *step_lines),
     )
@@ -119,13 +121,13 @@ def build_host_plans_listing(
     return replace(
         each[0],
         rows=tuple(row for one in each for row in one.rows),
-        document=_build_document(plans, cluster, digest),
-        custom_lines=tuple(line for one in each for line in one.custom_lines or ()),
+        document=_build_plan_document(plans, cluster, digest),
+        lines_instead_of_table=tuple(line for one in each for line in one.lines_instead_of_table or ()),
         remarks=(*(remark for one in each for remark in one.remarks), *((f"digest: {digest}",) if has_actions else ())),
     )
 
 
-def list_steps(plan: ChangePlan, host: str = "") -> list[str]:
+def format_plan_steps(plan: ChangePlan, host: str = "") -> list[str]:
     """Return one numbered line for each step of a plan."""
     return [f"step {number}{f' on {host}' if host else ''}: {text}" for number, text in enumerate(plan.steps, 1)]
 
@@ -138,10 +140,10 @@ def add_host_to_subjects(actions: Iterable[PlanAction], host: str) -> tuple[Plan
     return tuple(replace(action, subject=qualify_with_host(action.subject, host)) for action in actions)
 
 
-def _wrap_action(text: str, width: int | None) -> list[str]:
+def _wrap_action_text(text: str, width: int | None) -> list[str]:
     if width is None:
         return [text]
-    return wrap(escape_unprintable(text), width, subsequent_indent=_INDENT, break_on_hyphens=False)
+    return wrap(escape_unprintable(text), width, subsequent_indent=_CONTINUATION_INDENT, break_on_hyphens=False)
 
 
 def describe_empty_plan(file: str, unfinished_actions: tuple[PlanAction, ...]) -> str:
@@ -151,7 +153,7 @@ def describe_empty_plan(file: str, unfinished_actions: tuple[PlanAction, ...]) -
     return f"{file}: nothing would change"
 
 
-def _build_document(
+def _build_plan_document(
     plans: Mapping[str, ChangePlan], cluster: str, digest: str, unfinished_actions: Iterable[PlanAction] = ()
 ) -> PlanDocument:
     return {
@@ -168,7 +170,7 @@ def _build_document(
     }
 
 
-def build_action_documents(plans: Mapping[str, ChangePlan]) -> list[ActionDocument]:
+def build_action_documents(plans: Mapping[str, ChangePlan]) -> list[PlanActionDocument]:
     """Return the actions of the hosts' plans as JSON data."""
     return [
         {
@@ -188,5 +190,5 @@ def _build_host_field(host: str) -> PlanHostField:
     return {"host": host} if host else {}
 
 
-def _build_action_fields(action: PlanAction) -> ActionFields:
+def _build_action_fields(action: PlanAction) -> PlanActionFields:
     return {"action": action.verb, "subject": action.subject, "reason": action.detail}

@@ -10,7 +10,7 @@ import textwrap
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from quaestor_actors.actors.messages.view import UNKNOWN, AgentView, MemberView
+from quaestor_actors.actors.messages.view import UNKNOWN_MEMBER_STATE, AgentView, MemberView
 from quaestor_actors.core.diagnosis.remedies import suggest_remedy
 from quaestor_actors.core.hosts.selector import MAX_NAMED_MEMBERS, format_member_list, qualify_with_host
 from quaestor_actors.core.states import (
@@ -21,14 +21,14 @@ from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.views.folding import extract_cause
 from quaestor_actors.operations.views.text import escape_unprintable, format_clock_time
 
-MAX_PROBLEMS = 3
+MAX_DISPLAYED_PROBLEMS = 3
 """The maximum number of problems that are explained in full. Further problems are only counted."""
 
 _LABEL_WIDTH = 10
 _GIVEN_UP_STATES = frozenset({MemberState.FAILED, MemberState.STOPPED})
-_UP_STATES = frozenset({MemberState.SERVING})
-_JOB_KIND = "job"
-_NUMBERS = re.compile(r"\d+")
+_RECOVERED_STATES = frozenset({MemberState.SERVING})
+_JOB_PROBLEM_KIND = "job"
+_DIGITS_PATTERN = re.compile(r"\d+")
 """The pattern for numbers such as ports and pids, which are ignored when failure reasons are compared."""
 
 
@@ -51,7 +51,7 @@ class MemberProblem:
     is_job: bool = False
 
     @property
-    def names(self) -> str:
+    def member_names_text(self) -> str:
         """A text that names the first affected members and counts the others."""
         return format_member_list(self.members)
 
@@ -90,13 +90,13 @@ def find_member_problems(
         what, why = state
         display_state = one.state if one.job is not None else one.display_state
         kind = (
-            _JOB_KIND
-            if one.job is not None and display_state != UNKNOWN
+            _JOB_PROBLEM_KIND
+            if one.job is not None and display_state != UNKNOWN_MEMBER_STATE
             else display_state
-            if display_state in _UP_STATES | _GIVEN_UP_STATES
+            if display_state in _RECOVERED_STATES | _GIVEN_UP_STATES
             else ""
         )
-        found.setdefault((agent, _NUMBERS.sub("", why), kind), []).append(
+        found.setdefault((agent, _DIGITS_PATTERN.sub("", why), kind), []).append(
             (qualify_with_host(one.member, host), what, why)
         )
     problems = [
@@ -107,8 +107,8 @@ def find_member_problems(
             symptom=those[0][1],
             reason=those[0][2],
             is_given_up=kind in _GIVEN_UP_STATES,
-            has_recovered=kind in _UP_STATES,
-            is_job=kind == _JOB_KIND,
+            has_recovered=kind in _RECOVERED_STATES,
+            is_job=kind == _JOB_PROBLEM_KIND,
         )
         for (agent, _, kind), those in found.items()
     ]
@@ -128,7 +128,7 @@ def format_problem_lines(problems: Sequence[MemberProblem], width: int | None) -
         width: at which texts continue on the next line; None: nowhere.
     """
     lines: list[str] = []
-    for problem in problems[:MAX_PROBLEMS]:
+    for problem in problems[:MAX_DISPLAYED_PROBLEMS]:
         facts = [
             ("why", problem.reason),
             *([] if problem.has_recovered else [("what to do", problem.remedy)]),
@@ -136,9 +136,9 @@ def format_problem_lines(problems: Sequence[MemberProblem], width: int | None) -
             *([("then", format_advised_command("run-now", *problem.selectors))] if problem.is_job else []),
             ("more", format_advised_command("explain", problem.members[0])),
         ]
-        lines += ["", *wrap_text(f"{problem.names} {problem.symptom}", width)]
+        lines += ["", *wrap_text(f"{problem.member_names_text} {problem.symptom}", width)]
         lines += [line for label, text in facts for line in wrap_text(text, width, first=f"  {label:{_LABEL_WIDTH}}  ")]
-    if (more := len(problems) - MAX_PROBLEMS) > 0:
+    if (more := len(problems) - MAX_DISPLAYED_PROBLEMS) > 0:
         those = "1 more problem" if more == 1 else f"{more} more problems"
         lines += ["", *wrap_text(f"{those}: {format_advised_command('top')} shows them first", width)]
     return tuple(lines)

@@ -17,8 +17,8 @@ from quaestor_actors.core.location import Location
 from quaestor_actors.core.registry import location_key
 from quaestor_actors.core.registry.owner_record import LeaseOwner
 from quaestor_actors.core.store import NO_LEASE, KeyValue
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TableTier
-from quaestor_actors.operations.views.text import NO_VALUE, escape_unprintable, format_state
+from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TableDetailLevel
+from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, escape_unprintable, format_state
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.listings import (
@@ -73,7 +73,7 @@ class RegistryEntry:
 
     It omits the pid, which may change while the owner stays the same.
     """
-    record: LeaseOwner | None = None
+    owner_record: LeaseOwner | None = None
     """The owner's full record, or None if only the owner's name is known."""
     lease: RemainingLease | None = None
     """The entry's lease; None if it has none, or if the lease was not queried."""
@@ -101,7 +101,7 @@ class RegistryContents:
     """
 
 
-class ChangeKind(StrEnum):
+class RegistryChangeKind(StrEnum):
     """The ways in which a registry entry can change."""
 
     ADDED = "added"
@@ -111,10 +111,10 @@ class ChangeKind(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class EntryChange:
+class RegistryEntryChange:
     """The addition, removal or change of one registry entry."""
 
-    kind: ChangeKind
+    kind: RegistryChangeKind
     entry: RegistryEntry
     """The entry after the change, or the entry that was removed."""
 
@@ -149,10 +149,10 @@ def parse_stored_entry(
     if location is None:
         return None
     owner, record = find_lease_owner(key_value.lease, owners)
-    return RegistryEntry(location=location, owner=owner, record=record, lease=lease)
+    return RegistryEntry(location=location, owner=owner, owner_record=record, lease=lease)
 
 
-def convert_registration_view(view: RegistrationView) -> RegistryEntry:
+def to_registry_entry(view: RegistrationView) -> RegistryEntry:
     """Convert a registration that a running cluster reports into a registry entry."""
     location = Location(
         scope=view.scope, service_name=view.service, host_name=view.host, port=view.port, use_tls=view.use_tls
@@ -162,21 +162,21 @@ def convert_registration_view(view: RegistrationView) -> RegistryEntry:
     return RegistryEntry(location=location, owner=view.owner, lease=lease)
 
 
-def diff_entries(before: Mapping[str, RegistryEntry], after: Mapping[str, RegistryEntry]) -> list[EntryChange]:
+def diff_entries(before: Mapping[str, RegistryEntry], after: Mapping[str, RegistryEntry]) -> list[RegistryEntryChange]:
     """Return the changes between two snapshots of the registry, with the removals first."""
     gone = sort_entries(entry for key, entry in before.items() if key not in after)
     there = sort_entries(after.values())
-    removed = [EntryChange(kind=ChangeKind.REMOVED, entry=entry) for entry in gone]
+    removed = [RegistryEntryChange(kind=RegistryChangeKind.REMOVED, entry=entry) for entry in gone]
     others = (diff_entry(before.get(entry.key), entry) for entry in there)
     return [*removed, *(change for change in others if change is not None)]
 
 
-def diff_entry(before: RegistryEntry | None, after: RegistryEntry) -> EntryChange | None:
+def diff_entry(before: RegistryEntry | None, after: RegistryEntry) -> RegistryEntryChange | None:
     """Return how an entry was added or changed its owner, or None if there is no visible change."""
     if before is None:
-        return EntryChange(kind=ChangeKind.ADDED, entry=after)
+        return RegistryEntryChange(kind=RegistryChangeKind.ADDED, entry=after)
     if before.owner != after.owner:
-        return EntryChange(kind=ChangeKind.CHANGED, entry=after)
+        return RegistryEntryChange(kind=RegistryChangeKind.CHANGED, entry=after)
     return None
 
 
@@ -188,7 +188,7 @@ class RegistryRow:
     """A row of the registry listing: an entry and its health."""
 
     entry: RegistryEntry
-    has_known_lease: bool
+    has_lease_information: bool
     """Whether the queried server reports leases, so that an entry without a lease really has none."""
     health: LocationHealth | None
     """The health of the service; None if it was not checked."""
@@ -214,7 +214,7 @@ def build_registry_listing(
     return OutputListing(
         columns=_COLUMNS,
         rows=[
-            RegistryRow(entry=entry, has_known_lease=contents.has_leases, health=healths.get(entry.location))
+            RegistryRow(entry=entry, has_lease_information=contents.has_leases, health=healths.get(entry.location))
             for entry in contents.entries
         ],
         document=_build_document(contents, healths),
@@ -235,30 +235,30 @@ _COLUMNS: tuple[Column[RegistryRow], ...] = (
     Column(
         title="TLS",
         text=lambda one: "yes" if one.entry.location.use_tls else "no",
-        tier=TableTier.CONDENSED,
-        is_informative=lambda one: one.entry.location.use_tls,
+        min_detail_level=TableDetailLevel.CONDENSED,
+        has_content_to_show=lambda one: one.entry.location.use_tls,
     ),
     Column(
         title="SCOPE",
         text=lambda one: one.entry.location.scope or "-",
-        exact_text=lambda one: one.entry.location.scope,
-        tier=TableTier.CONDENSED,
-        is_informative=lambda one: bool(one.entry.location.scope),
+        tsv_text=lambda one: one.entry.location.scope,
+        min_detail_level=TableDetailLevel.CONDENSED,
+        has_content_to_show=lambda one: bool(one.entry.location.scope),
     ),
-    Column(title="OWNER", text=lambda one: _format_owner(one.entry), is_flexible=True),
+    Column(title="OWNER", text=lambda one: _format_owner(one.entry), has_flexible_width=True),
     Column(
         title="LEASE",
-        text=lambda one: _format_lease(one.entry.lease, is_known=one.has_known_lease),
-        tier=TableTier.CONDENSED,
-        is_informative=lambda one: one.has_known_lease or one.entry.lease is not None,
+        text=lambda one: _format_lease(one.entry.lease, is_known=one.has_lease_information),
+        min_detail_level=TableDetailLevel.CONDENSED,
+        has_content_to_show=lambda one: one.has_lease_information or one.entry.lease is not None,
     ),
-    Column(title="KEY", text=lambda one: one.entry.key, tier=TableTier.WIDE),
+    Column(title="KEY", text=lambda one: one.entry.key, min_detail_level=TableDetailLevel.WIDE),
     Column(
         title="HEALTH",
-        text=lambda one: NO_VALUE if one.health is None else format_state(one.health.state),
-        exact_text=lambda one: NO_VALUE if one.health is None else one.health.state.value,
+        text=lambda one: MISSING_VALUE_TEXT if one.health is None else format_state(one.health.state),
+        tsv_text=lambda one: MISSING_VALUE_TEXT if one.health is None else one.health.state.value,
         colour=lambda one: None if one.health is None else _HEALTH_COLOURS[one.health.state],
-        is_informative=lambda one: one.health is not None,
+        has_content_to_show=lambda one: one.health is not None,
     ),
 )
 
@@ -270,7 +270,7 @@ def describe_foreign_keys(foreign_keys: tuple[str, ...]) -> str:
 
 
 def _format_owner(entry: RegistryEntry) -> str:
-    return entry.owner if entry.record is None else f"{entry.owner}, pid {entry.record.pid}"
+    return entry.owner if entry.owner_record is None else f"{entry.owner}, pid {entry.owner_record.pid}"
 
 
 def _format_lease(lease: RemainingLease | None, *, is_known: bool) -> str:
@@ -302,7 +302,7 @@ def _build_registration_document(entry: RegistryEntry, health: LocationHealth | 
 
 
 def _build_entry_fields(entry: RegistryEntry) -> RegistrationFields:
-    location, record = entry.location, entry.record
+    location, record = entry.location, entry.owner_record
     return {
         "key": entry.key,
         "scope": location.scope,
@@ -325,16 +325,16 @@ def _build_lease_document(lease: RemainingLease | None) -> LeaseDocument | None:
 
 # As single lines.
 
-_SIGNS = {ChangeKind.ADDED: "+", ChangeKind.REMOVED: "-", ChangeKind.CHANGED: "~"}
+_SIGN_BY_CHANGE_KIND = {RegistryChangeKind.ADDED: "+", RegistryChangeKind.REMOVED: "-", RegistryChangeKind.CHANGED: "~"}
 
 
-def format_change(change: EntryChange, at: datetime) -> str:
+def format_registry_change(change: RegistryEntryChange, at: datetime) -> str:
     """Format a registry change as one line of text."""
-    sign, owner = _SIGNS[change.kind], escape_unprintable(change.entry.owner)
+    sign, owner = _SIGN_BY_CHANGE_KIND[change.kind], escape_unprintable(change.entry.owner)
     return f"{at:%H:%M:%S} {sign} {format_location(change.entry.location)} by {owner}"
 
 
-def format_change_as_json(change: EntryChange, at: datetime) -> str:
+def format_registry_change_as_json(change: RegistryEntryChange, at: datetime) -> str:
     """Format a registry change as one line of JSON."""
     document: RegistryChangeDocument = {
         "schemaVersion": SCHEMA_VERSION,

@@ -11,13 +11,13 @@ from dataclasses import dataclass
 from quaestor_actors.core.placeholders import PORT_PLACEHOLDER
 
 BALANCER_PORT = 5150
-FIRST_FIXED_PORT = 5161
+FIRST_EXAMPLE_MEMBER_PORT = 5161
 
 _YAML_KEYWORDS = frozenset({"true", "false", "yes", "no", "on", "off", "null", "y", "n"})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StarterConfig:
+class InitialConfig:
     """The settings for a new user's first configuration file, which runs one program.
 
     The file also sets up a balancer if the program has gRPC services.
@@ -27,23 +27,25 @@ class StarterConfig:
     agent: str
     program: str
     arguments: tuple[str, ...] = ()
-    variables: tuple[tuple[str, str], ...] = ()
+    environment_variables: tuple[tuple[str, str], ...] = ()
     """The names and values of the program's environment variables."""
     working_directory: str = "."
     services: tuple[str, ...] = ()
     count: int = 1
-    balancer_file: str = ""
+    existing_balancer_file: str = ""
     """The name of an existing file that configures the balancer, or an empty string if there is none."""
-    known_program: str | None = None
+    known_stateful_program: str | None = None
     """The program's name if it is a well-known database or queue, or None otherwise."""
 
     @property
-    def has_port(self) -> bool:
+    def has_port_placeholder(self) -> bool:
         """Whether the program gets its port in an argument or an environment variable."""
-        return any(PORT_PLACEHOLDER in text for text in (*self.arguments, *(value for _, value in self.variables)))
+        return any(
+            PORT_PLACEHOLDER in text for text in (*self.arguments, *(value for _, value in self.environment_variables))
+        )
 
 
-def render_starter_config(starter: StarterConfig) -> str:
+def render_initial_config(starter: InitialConfig) -> str:
     """Return the text of `quaestor.cluster.config.yml`."""
     lines = [
         "# `quaestor cluster` runs this file, and applies each change to it while it runs. `quaestor check` finds",
@@ -59,18 +61,18 @@ def render_starter_config(starter: StarterConfig) -> str:
         ),
         f"    executablePath: {_format_yaml_scalar(starter.program)}",
         *_render_arguments(starter.arguments),
-        *_render_variables(starter.variables),
+        *_render_environment_variables(starter.environment_variables),
         f"    workingDirectory: {_format_yaml_scalar(starter.working_directory)}  # relative to this file",
         f"    processCount: {starter.count}",
         *_render_probe_and_ports(starter),
         *_render_surge_setting(starter),
         "    clusterShutdownAction: Kill  # members stop with the cluster; with None they keep running",
-        *([] if starter.variables else ["    # environmentVariables: {LOG_LEVEL: debug}"]),
+        *([] if starter.environment_variables else ["    # environmentVariables: {LOG_LEVEL: debug}"]),
         "    # startupWaitSeconds: 8  # a new member must serve within this time",
         "    # drainSeconds: 10  # time for open requests before a member gets its stop signal",
         "    # restart: permanent  # transient: only after a failure; temporary: never",
         "",
-        *_render_balancer(starter),
+        *_render_balancer_section(starter),
     ]
     return "\n".join(lines) + "\n"
 
@@ -87,20 +89,20 @@ def _quote_argument(argument: str) -> str:
     return argument if re.fullmatch(r"[^\s'\"\\]+", argument) else shlex.quote(argument)
 
 
-def _render_variables(variables: Sequence[tuple[str, str]]) -> list[str]:
+def _render_environment_variables(variables: Sequence[tuple[str, str]]) -> list[str]:
     lines = [f"      {_format_yaml_scalar(name)}: {_quote_yaml_string(value)}" for name, value in variables]
     return ["    environmentVariables:", *lines] if lines else []
 
 
-def _render_probe_and_ports(starter: StarterConfig) -> list[str]:
+def _render_probe_and_ports(starter: InitialConfig) -> list[str]:
     """Return the YAML lines that configure the members' ports and health probe."""
-    if not starter.has_port:
+    if not starter.has_port_placeholder:
         return [
             "    probe: none  # a member is healthy as long as it runs. To check its port, write {Port} where the",
             "                 # program takes its port, and `probe: tcp`",
         ]
-    last = FIRST_FIXED_PORT + starter.count - 1
-    ports = f"{FIRST_FIXED_PORT}-{last}" if starter.count > 1 else f"[{last}]"
+    last = FIRST_EXAMPLE_MEMBER_PORT + starter.count - 1
+    ports = f"{FIRST_EXAMPLE_MEMBER_PORT}-{last}" if starter.count > 1 else f"[{last}]"
     fixed = f"    # ports: {ports}  # one for each member; by default each gets a free one"
     if starter.services:
         names = ", ".join(map(_format_yaml_scalar, starter.services))
@@ -116,22 +118,22 @@ def _render_probe_and_ports(starter: StarterConfig) -> list[str]:
     ]
 
 
-def _render_surge_setting(starter: StarterConfig) -> list[str]:
+def _render_surge_setting(starter: InitialConfig) -> list[str]:
     """Return the YAML lines that say whether a member's new process may start before the old one stops."""
-    if starter.known_program is not None:
+    if starter.known_stateful_program is not None:
         key = "neverRunTwice: true" if starter.count == 1 else "maxSurge: 0"
-        return [f"    {key}  # the old process of {starter.known_program} stops before the new one starts"]
+        return [f"    {key}  # the old process of {starter.known_stateful_program} stops before the new one starts"]
     if starter.services or starter.count > 1:
         return []
     return ["    # neverRunTwice: true  # for a database or a queue: the old process stops before the new one starts"]
 
 
-def _render_balancer(starter: StarterConfig) -> list[str]:
+def _render_balancer_section(starter: InitialConfig) -> list[str]:
     if not starter.services:
         return ["  # - agentType: LoadBalancer  # tells clients which member of a gRPC service has the least load"]
     agent = "  - agentType: LoadBalancer  # tells clients which member has the least load"
-    if starter.balancer_file:
-        return [f"{agent}; set up in {starter.balancer_file}"]
+    if starter.existing_balancer_file:
+        return [f"{agent}; set up in {starter.existing_balancer_file}"]
     return [
         agent,
         "",

@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from quaestor_actors.actors.messages.view import (
-    UNKNOWN,
+    UNKNOWN_MEMBER_STATE,
     ActorView,
     AgentView,
     ConfigurationView,
@@ -26,7 +26,7 @@ from quaestor_actors.actors.messages.view import (
     add_error_rates,
     describe_error_rate,
 )
-from quaestor_actors.core.diagnosis.remedies import suggest_store_remedy
+from quaestor_actors.core.diagnosis.remedies import suggest_etcd_remedy
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.hosts.selector import (
     build_member_sort_key,
@@ -41,27 +41,31 @@ from quaestor_actors.core.states import (
     ActorState,
     AgentPhase,
     DisplayState,
-    HostPresence,
+    HostConnectionState,
     JobDisplayState,
     MemberState,
     StoreConnectionState,
 )
 from quaestor_actors.operations.views import jobs
-from quaestor_actors.operations.views.changes import TRIAL_RESULTS, build_change_document, format_change_lines
+from quaestor_actors.operations.views.changes import (
+    IN_TRIAL_OUTCOMES,
+    build_config_change_document,
+    format_config_change_lines,
+)
 from quaestor_actors.operations.views.folding import extract_cause
 from quaestor_actors.operations.views.listing import (
     SCHEMA_VERSION,
     Column,
     OutputListing,
     Row,
-    TableTier,
+    TableDetailLevel,
     build_since_column,
     build_state_column,
 )
-from quaestor_actors.operations.views.next_step import RECENT_FAILURE_S, describe_state_reason
+from quaestor_actors.operations.views.next_step import RECENT_FAILURE_WINDOW_S, describe_state_reason
 from quaestor_actors.operations.views.problems import MemberProblem, find_member_problems, sort_problems
 from quaestor_actors.operations.views.text import (
-    NO_VALUE,
+    MISSING_VALUE_TEXT,
     format_optional_number,
     format_optional_timestamp,
     format_state,
@@ -73,30 +77,30 @@ if TYPE_CHECKING:
         ActorFields,
         AgentDocument,
         CoordinationDocument,
-        HostActorDocument,
-        HostAgentDocument,
         HostDocument,
-        HostMemberDocument,
         MemberDocument,
+        MultiHostActorDocument,
+        MultiHostAgentDocument,
+        MultiHostMemberDocument,
         RegistryDocument,
-        SinceFields,
+        StateDurationFields,
         StatusHostDocument,
         TreeDocument,
     )
 
-IN_MEMORY_STORE = "memory"
+IN_MEMORY_STORE_NAME = "memory"
 """The store name of a registry that is kept in memory and not shared with other machines."""
 
 RECENT_FAILURE_SIGN = "!"
 
 NO_LOADS_WARNING = "balancer: does not answer, so loads and error rates may be missing"
 
-NOTABLE_ERROR_RATE = 0.001
+MIN_DISPLAYED_ERROR_RATE = 0.001
 """The lowest error rate at which a table shows its ERRORS column."""
 
-APPLY_ADVICE = "run `quaestor apply --hosts all --carry` on the host with the right one"
+CONFIG_MISMATCH_ADVICE = "run `quaestor apply --hosts all --carry` on the host with the right one"
 
-_STORE_OUTAGE_EFFECTS: dict[str, str] = {
+_ETCD_OUTAGE_CONSEQUENCES: dict[str, str] = {
     StoreConnectionState.CONNECTING: "",
     StoreConnectionState.FALLBACK: "; balancing what runs here and the Worker agents of the configuration",
     StoreConnectionState.DEGRADED: "; balancers answer from the last known state",
@@ -135,7 +139,7 @@ class ClusterStatus:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HostMember:
+class MemberWithHost:
     """A member together with its host."""
 
     member: MemberView
@@ -144,7 +148,7 @@ class HostMember:
     @property
     def state(self) -> str:
         """The member's state, or `unknown` if its host does not answer."""
-        return self.member.state if self.host.is_current else UNKNOWN
+        return self.member.state if self.host.is_current else UNKNOWN_MEMBER_STATE
 
     @property
     def since(self) -> float:
@@ -158,10 +162,10 @@ class HostMember:
     def reason(self) -> str:
         """The reason why the member is in its current state."""
         if self.host.is_current:
-            return _describe_reason(self.member, () if self.host.tree is None else self.host.tree.agents)
+            return _describe_member_state_reason(self.member, () if self.host.tree is None else self.host.tree.agents)
         silence = (
             "does not answer"
-            if self.host.state in {HostPresence.JOINED, HostPresence.HERE}
+            if self.host.state in {HostConnectionState.JOINED, HostConnectionState.HERE}
             else f"is {format_state(self.host.state)}"
         )
         return f"{self.host.name} {silence}; was {format_state(self.member.state)}"
@@ -172,14 +176,14 @@ def with_loads(
 ) -> ClusterStatus:
     """Return a copy of the status with each host's loads and the members' error rates added."""
 
-    def add_tree_errors(tree: TreeView, host: str) -> TreeView:
+    def add_error_rates_to_tree(tree: TreeView, host: str) -> TreeView:
         return replace(tree, members=add_error_rates(tree.members, loads.get(host, ())))
 
     hosts = tuple(
-        host if host.tree is None else replace(host, tree=add_tree_errors(host.tree, host.name))
+        host if host.tree is None else replace(host, tree=add_error_rates_to_tree(host.tree, host.name))
         for host in status.hosts
     )
-    tree = add_tree_errors(status.tree, status.own_host)
+    tree = add_error_rates_to_tree(status.tree, status.own_host)
     return replace(status, tree=tree, hosts=hosts, loads=loads, are_loads_missing=not is_complete)
 
 
@@ -220,7 +224,7 @@ def build_status_listing(status: ClusterStatus) -> OutputListing[Any]:
     if status.hosts:
         return OutputListing(
             columns=_build_multi_host_columns(status.now),
-            rows=list_host_members(status.hosts),
+            rows=list_members_of_all_hosts(status.hosts),
             document=partial(build_cluster_document, status),
             header_lines=_build_multi_host_header(status),
         )
@@ -258,10 +262,10 @@ def sort_members(tree: TreeView) -> list[MemberView]:
     return sorted(tree.members, key=lambda one: build_member_sort_key(one.member))
 
 
-def list_host_members(hosts: Sequence[HostView]) -> list[HostMember]:
+def list_members_of_all_hosts(hosts: Sequence[HostView]) -> list[MemberWithHost]:
     """Return the members of all hosts, sorted by agent, number and host."""
     found = [
-        HostMember(member=member, host=host)
+        MemberWithHost(member=member, host=host)
         for host in hosts
         if host.tree is not None
         for member in sort_members(host.tree)
@@ -279,7 +283,7 @@ def has_failed_recently(member: MemberView, now: float) -> bool:
         # Its failure counts until a run succeeds, which may be tomorrow.
         return member.failed_at is not None
     is_back = member.state not in {MemberState.BACKING_OFF, MemberState.FAILED, MemberState.STOPPED}
-    return is_back and member.failed_at is not None and now - member.failed_at < RECENT_FAILURE_S
+    return is_back and member.failed_at is not None and now - member.failed_at < RECENT_FAILURE_WINDOW_S
 
 
 def format_member_state(member: MemberView, state: str, now: float) -> str:
@@ -299,31 +303,31 @@ def build_member_state_column(state: Callable[[Row], tuple[MemberView, str]], no
         return member.display_state if found == member.state else found
 
     column = build_state_column(choose_display_state, text=lambda row: format_member_state(*state(row), now))
-    return replace(column, exact_text=lambda row: state(row)[1])
+    return replace(column, tsv_text=lambda row: state(row)[1])
 
 
-def build_member_since_column(
-    since: Callable[[Row], tuple[MemberView, float]], now: float, *, tier: TableTier
+def build_state_duration_column(
+    since: Callable[[Row], tuple[MemberView, float]], now: float, *, tier: TableDetailLevel
 ) -> Column[Row]:
     """Return the column that shows how long each member has been in its displayed state.
 
     That state is the one in `build_member_state_column`.
     """
     for_people: Column[Row] = build_since_column(lambda row: since(row)[0].ejected_at or since(row)[1], now, tier=tier)
-    return replace(for_people, exact_text=lambda row: format_timestamp(since(row)[1]))
+    return replace(for_people, tsv_text=lambda row: format_timestamp(since(row)[1]))
 
 
-def build_errors_column(error_rate: Callable[[Row], float | None]) -> Column[Row]:
+def build_error_rate_column(error_rate: Callable[[Row], float | None]) -> Column[Row]:
     """Return the ERRORS column, which shows the rate of failed calls.
 
     A table has it only if calls fail. TSV output has the rate as a number from 0 to 1.
     """
     return Column(
         title="ERRORS",
-        text=lambda row: NO_VALUE if (rate := error_rate(row)) is None else describe_error_rate(rate),
-        exact_text=lambda row: NO_VALUE if (rate := error_rate(row)) is None else f"{rate:.4f}",
-        tier=TableTier.SMALL,
-        is_informative=lambda row: (error_rate(row) or 0.0) >= NOTABLE_ERROR_RATE,
+        text=lambda row: MISSING_VALUE_TEXT if (rate := error_rate(row)) is None else describe_error_rate(rate),
+        tsv_text=lambda row: MISSING_VALUE_TEXT if (rate := error_rate(row)) is None else f"{rate:.4f}",
+        min_detail_level=TableDetailLevel.SMALL,
+        has_content_to_show=lambda row: (error_rate(row) or 0.0) >= MIN_DISPLAYED_ERROR_RATE,
         is_last_in_tsv=True,
     )
 
@@ -336,7 +340,7 @@ def choose_summary_state(member: MemberView) -> str:
     return DisplayState.DONE.value if member.completed and member.job is None else member.display_state
 
 
-def _describe_reason(member: MemberView, agents: Iterable[AgentView]) -> str:
+def _describe_member_state_reason(member: MemberView, agents: Iterable[AgentView]) -> str:
     # Only the reason of a member that waits needs its agent, and there may be thousands of members.
     if member.state != MemberState.PENDING:
         reason = member.ejection or member.reason
@@ -348,37 +352,48 @@ def _build_columns(now: float, agents: Sequence[AgentView]) -> tuple[Column[Memb
     return (
         Column(title="MEMBER", text=lambda one: one.member),
         build_member_state_column(lambda one: (one, one.state), now),
-        build_member_since_column(lambda one: (one, one.since), now, tier=TableTier.SMALL),
-        Column(title="PID", text=lambda one: format_optional_number(one.pid), tier=TableTier.FULL),
-        Column(title="HOST", text=lambda one: one.host, tier=TableTier.WIDE),
-        Column(title="PORT", text=lambda one: format_optional_number(one.port), tier=TableTier.FULL),
-        Column(title="RESTARTS", text=lambda one: str(one.restarts), tier=TableTier.FULL),
-        Column(title="INCARNATION", text=lambda one: str(one.incarnation), tier=TableTier.WIDE),
-        build_errors_column(lambda one: one.error_rate),
+        build_state_duration_column(lambda one: (one, one.since), now, tier=TableDetailLevel.SMALL),
+        Column(title="PID", text=lambda one: format_optional_number(one.pid), min_detail_level=TableDetailLevel.FULL),
+        Column(title="HOST", text=lambda one: one.host, min_detail_level=TableDetailLevel.WIDE),
+        Column(title="PORT", text=lambda one: format_optional_number(one.port), min_detail_level=TableDetailLevel.FULL),
+        Column(title="RESTARTS", text=lambda one: str(one.restarts), min_detail_level=TableDetailLevel.FULL),
+        Column(title="INCARNATION", text=lambda one: str(one.incarnation), min_detail_level=TableDetailLevel.WIDE),
+        build_error_rate_column(lambda one: one.error_rate),
         Column(
             title="WHY",
-            text=lambda one: _describe_reason(one, agents),
-            exact_text=lambda one: one.reason,
-            is_flexible=True,
-            key_prefix=lambda one: extract_cause(one.ejection or one.reason),
+            text=lambda one: _describe_member_state_reason(one, agents),
+            tsv_text=lambda one: one.reason,
+            has_flexible_width=True,
+            priority_prefix=lambda one: extract_cause(one.ejection or one.reason),
         ),
     )
 
 
-def _build_multi_host_columns(now: float) -> tuple[Column[HostMember], ...]:
+def _build_multi_host_columns(now: float) -> tuple[Column[MemberWithHost], ...]:
     return (
         Column(title="MEMBER", text=lambda one: one.member.member),
         Column(title="HOST", text=lambda one: one.host.name),
         build_member_state_column(lambda one: (one.member, one.state), now),
-        build_member_since_column(lambda one: (one.member, one.since), now, tier=TableTier.SMALL),
-        Column(title="PID", text=lambda one: format_optional_number(one.member.pid), tier=TableTier.FULL),
-        Column(title="ADDRESS", text=lambda one: one.member.host, tier=TableTier.WIDE),
-        Column(title="PORT", text=lambda one: format_optional_number(one.member.port), tier=TableTier.FULL),
-        Column(title="RESTARTS", text=lambda one: str(one.member.restarts), tier=TableTier.FULL),
-        Column(title="INCARNATION", text=lambda one: str(one.member.incarnation), tier=TableTier.WIDE),
-        build_errors_column(lambda one: one.member.error_rate),
+        build_state_duration_column(lambda one: (one.member, one.since), now, tier=TableDetailLevel.SMALL),
         Column(
-            title="WHY", text=lambda one: one.reason, is_flexible=True, key_prefix=lambda one: extract_cause(one.reason)
+            title="PID", text=lambda one: format_optional_number(one.member.pid), min_detail_level=TableDetailLevel.FULL
+        ),
+        Column(title="ADDRESS", text=lambda one: one.member.host, min_detail_level=TableDetailLevel.WIDE),
+        Column(
+            title="PORT",
+            text=lambda one: format_optional_number(one.member.port),
+            min_detail_level=TableDetailLevel.FULL,
+        ),
+        Column(title="RESTARTS", text=lambda one: str(one.member.restarts), min_detail_level=TableDetailLevel.FULL),
+        Column(
+            title="INCARNATION", text=lambda one: str(one.member.incarnation), min_detail_level=TableDetailLevel.WIDE
+        ),
+        build_error_rate_column(lambda one: one.member.error_rate),
+        Column(
+            title="WHY",
+            text=lambda one: one.reason,
+            has_flexible_width=True,
+            priority_prefix=lambda one: extract_cause(one.reason),
         ),
     )
 
@@ -394,7 +409,7 @@ def _build_header(status: ClusterStatus) -> tuple[str, ...]:
     lines = [f"{status.title}: {members}{balancer}{_summarise_registry(tree.registry)}"]
     if status.launcher_pid is None:
         lines.append(describe_killed_launcher(status.launch_command))
-    lines += format_change_lines(tree.change, tree.agents, status.now, status.config_errors)
+    lines += format_config_change_lines(tree.change, tree.agents, status.now, status.config_errors)
     return (
         *lines,
         *list_tree_warnings(tree, status.now),
@@ -404,9 +419,9 @@ def _build_header(status: ClusterStatus) -> tuple[str, ...]:
 
 
 def _build_multi_host_header(status: ClusterStatus) -> tuple[str, ...]:
-    members = list_host_members(status.hosts)
+    members = list_members_of_all_hosts(status.hosts)
     summary = summarise_members(
-        [choose_summary_state(one.member) if one.host.is_current else UNKNOWN for one in members]
+        [choose_summary_state(one.member) if one.host.is_current else UNKNOWN_MEMBER_STATE for one in members]
     )
     summary += _summarise_recent_failures([one.member for one in members if one.host.is_current], status.now)
     answering = [host for host in status.hosts if host.is_current]
@@ -426,7 +441,7 @@ def _build_multi_host_header(status: ClusterStatus) -> tuple[str, ...]:
         if host.tree is not None:
             is_elsewhere = host.name != status.own_host
             refused = () if is_elsewhere else status.config_errors
-            found = format_change_lines(
+            found = format_config_change_lines(
                 host.tree.change, host.tree.agents, status.now, refused, is_elsewhere=is_elsewhere
             )
             lines += [f"{host.name}: {line}" for line in (*found, *list_tree_warnings(host.tree, status.now))]
@@ -478,16 +493,16 @@ def list_tree_warnings(tree: TreeView, now: float) -> list[str]:
 
 def list_registry_warnings(registry: RegistryView | None, now: float) -> list[str]:
     """Return a warning line if the registry is not in sync with etcd, or else an empty list."""
-    if registry is None or registry.store == IN_MEMORY_STORE or registry.state not in _STORE_OUTAGE_EFFECTS:
+    if registry is None or registry.store == IN_MEMORY_STORE_NAME or registry.state not in _ETCD_OUTAGE_CONSEQUENCES:
         return []
     reason = f": {registry.reason}" if registry.reason else ""
     state = f"{format_state(registry.state)} for {format_duration(now - registry.since)}{reason}"
-    remedy = f"; {found}" if (found := suggest_store_remedy(registry.reason)) else ""
-    return [f"registry: {registry.store}: {state}{_STORE_OUTAGE_EFFECTS[registry.state]}{remedy}"]
+    remedy = f"; {found}" if (found := suggest_etcd_remedy(registry.reason)) else ""
+    return [f"registry: {registry.store}: {state}{_ETCD_OUTAGE_CONSEQUENCES[registry.state]}{remedy}"]
 
 
 def _summarise_registry(registry: RegistryView | None) -> str:
-    if registry is None or registry.store == IN_MEMORY_STORE or registry.state in _STORE_OUTAGE_EFFECTS:
+    if registry is None or registry.store == IN_MEMORY_STORE_NAME or registry.state in _ETCD_OUTAGE_CONSEQUENCES:
         return ""
     return f", registry in {registry.store.partition(' at ')[0]}"
 
@@ -539,7 +554,7 @@ def find_coordinator(status: ClusterStatus) -> str | None:
         return view.coordinator or None
     registry = status.tree.registry
     # With a store, the coordinator is known as soon as the coordinating actor has started.
-    has_store = registry is None or registry.store != IN_MEMORY_STORE
+    has_store = registry is None or registry.store != IN_MEMORY_STORE_NAME
     return None if has_store else status.hosts[0].name
 
 
@@ -589,24 +604,24 @@ def describe_host_differences(hosts: Sequence[HostView]) -> tuple[str, ...]:
 
 
 def _is_on_trial(change: ConfigurationView | None) -> bool:
-    return change is not None and change.result in TRIAL_RESULTS and change.former is not None
+    return change is not None and change.result in IN_TRIAL_OUTCOMES and change.former is not None
 
 
 def _describe_config_differences(trees: dict[str, TreeView]) -> list[str]:
     # A host that tries another configuration differs on purpose, until that is over.
     decided = {name: each for name, each in trees.items() if not _is_on_trial(each.change)}
-    usual, *others = _group_hosts(decided, lambda tree: tree.configuration) or [[]]
+    usual, *others = _group_hosts_by_value(decided, lambda tree: tree.configuration) or [[]]
     if others and len(usual) == 1:
-        return [f"{_join_names(list(decided))} have different configurations: {APPLY_ADVICE}"]
+        return [f"{_join_names(list(decided))} have different configurations: {CONFIG_MISMATCH_ADVICE}"]
     return [
         f"{_join_names(names)} {'has' if len(names) == 1 else 'have'} another configuration than "
-        f"{_join_names(usual)}: {APPLY_ADVICE}"
+        f"{_join_names(usual)}: {CONFIG_MISMATCH_ADVICE}"
         for names in others
     ]
 
 
 def _describe_version_differences(trees: dict[str, TreeView]) -> list[str]:
-    groups = _group_hosts(trees, lambda tree: tree.version)
+    groups = _group_hosts_by_value(trees, lambda tree: tree.version)
     if len(groups) < 2:  # noqa: PLR2004 - one or none is no difference
         return []
     parts = [
@@ -624,7 +639,7 @@ def _describe_manual_scaling(trees: dict[str, TreeView]) -> list[str]:
     ]
 
 
-def _group_hosts(trees: dict[str, TreeView], by: Callable[[TreeView], str]) -> list[list[str]]:
+def _group_hosts_by_value(trees: dict[str, TreeView], by: Callable[[TreeView], str]) -> list[list[str]]:
     """Group host names by a value from their status, with the largest group first.
 
     Hosts whose value is empty are left out.
@@ -663,7 +678,7 @@ def _build_single_host_document(status: ClusterStatus) -> TreeDocument:
         "members": [build_member_document(member, now) for member in sort_members(tree)],
         "agents": [build_agent_document(agent) for agent in tree.agents],
         "actors": [{**build_actor_fields(actor), **_build_since_fields(actor.since, now)} for actor in tree.actors],
-        "change": build_change_document(tree.change),
+        "change": build_config_change_document(tree.change),
         "refused": list(status.config_errors),
     }
     if tree.coordination is not None:
@@ -686,18 +701,18 @@ def _build_multi_host_document(status: ClusterStatus) -> TreeDocument:
         }
         for host in status.hosts
     ]
-    members: list[HostMemberDocument] = [
+    members: list[MultiHostMemberDocument] = [
         {
             **build_member_document(one.member, status.now),
             "cluster_host": one.host.name,
-            "is_current": one.state != UNKNOWN,
+            "is_current": one.state != UNKNOWN_MEMBER_STATE,
         }
-        for one in list_host_members(status.hosts)
+        for one in list_members_of_all_hosts(status.hosts)
     ]
-    agents: list[HostAgentDocument] = [
+    agents: list[MultiHostAgentDocument] = [
         {**each, "cluster_host": name} for name, tree in documents.items() for each in tree["agents"]
     ]
-    actors: list[HostActorDocument] = [
+    actors: list[MultiHostActorDocument] = [
         {**each, "cluster_host": name} for name, tree in documents.items() for each in tree["actors"]
     ]
     own = _build_single_host_document(status)
@@ -834,5 +849,5 @@ def _build_coordination_document(view: CoordinationView) -> CoordinationDocument
     }
 
 
-def _build_since_fields(since: float, now: float) -> SinceFields:
+def _build_since_fields(since: float, now: float) -> StateDurationFields:
     return {"since": format_timestamp(since), "for_s": round(max(0.0, now - since), 3)}

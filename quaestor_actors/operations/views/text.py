@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from datetime import UTC, datetime
 
-NO_VALUE = "-"
+MISSING_VALUE_TEXT = "-"
 """The placeholder for a missing value."""
 
 ELLIPSIS = "…"
@@ -34,32 +34,32 @@ def sanitize_for_terminal(text: str) -> str:
     return f"{line}\x1b[0m" if len(pieces) > 1 else line
 
 
-def measure_width(text: str) -> int:
+def measure_display_width(text: str) -> int:
     """Return the width of a text in terminal columns."""
-    return len(text) if text.isascii() else sum(map(_count_cells, text))
+    return len(text) if text.isascii() else sum(map(_measure_character_width, text))
 
 
 def truncate(text: str, width: int) -> str:
     """Return a text that takes at most `width` cells; a longer one ends with an ellipsis."""
-    if measure_width(text) <= width:
+    if measure_display_width(text) <= width:
         return text
     return clip_to_width(text, width - 1) + ELLIPSIS if width > 0 else ""
 
 
 def clip_to_width(text: str, width: int) -> str:
     """Return the longest prefix of a text that fits into `width` cells."""
-    if measure_width(text) <= width:
+    if measure_display_width(text) <= width:
         return text
     kept = ""
     for character in text:
-        width -= _count_cells(character)
+        width -= _measure_character_width(character)
         if width < 0:
             break
         kept += character
     return kept
 
 
-def _count_cells(character: str) -> int:
+def _measure_character_width(character: str) -> int:
     # Loading this module takes longer than everything else here, and most texts are ASCII.
     import unicodedata
 
@@ -91,4 +91,4 @@ def format_state(state: str) -> str:
 
 def format_optional_number(value: int | None) -> str:
     """Format a number, or return the placeholder if it is None."""
-    return NO_VALUE if value is None else str(value)
+    return MISSING_VALUE_TEXT if value is None else str(value)

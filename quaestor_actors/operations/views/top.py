@@ -11,20 +11,20 @@ from quaestor_actors.actors.messages.view import MemberView, map_loads_to_member
 from quaestor_actors.adapters.members.session_usage import SessionUsage
 from quaestor_actors.core.states import DisplayState, JobDisplayState, MemberState
 from quaestor_actors.operations.views.folding import extract_cause
-from quaestor_actors.operations.views.listing import Column, OutputListing, TableTier
+from quaestor_actors.operations.views.listing import Column, OutputListing, TableDetailLevel
 from quaestor_actors.operations.views.status import (
     ClusterStatus,
     build_cluster_document,
-    build_errors_column,
-    build_member_since_column,
+    build_error_rate_column,
     build_member_state_column,
+    build_state_duration_column,
     build_status_listing,
     choose_summary_state,
     has_failed_recently,
-    list_host_members,
+    list_members_of_all_hosts,
     sort_members,
 )
-from quaestor_actors.operations.views.text import NO_VALUE, format_optional_number
+from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, format_optional_number
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.status import TopDocument, TopMemberDocument
@@ -35,10 +35,10 @@ _STATES_WORST_FIRST = (
     *(MemberState.STOPPED, JobDisplayState.PAUSED, MemberState.SERVING, JobDisplayState.RUNNING, JobDisplayState.IDLE),
     DisplayState.DONE,
 )
-_UNITS = (("G", 1 << 30), ("M", 1 << 20), ("K", 1 << 10))
-_DECIMAL_BELOW = 10
+_SIZE_UNITS = (("G", 1 << 30), ("M", 1 << 20), ("K", 1 << 10))
+_SHOW_DECIMAL_PLACE_BELOW = 10
 """The limit below which a memory size is shown with one decimal place, as in `9.5M`."""
-_CPU_SORT_STEP = 10.0
+_CPU_SORT_GRANULARITY_PERCENT = 10.0
 """The granularity to which CPU usage is rounded for sorting.
 
 It keeps idle members from swapping places at each poll.
@@ -62,7 +62,7 @@ class MachineLoad:
 
     load_average: float
     """The number of processes that run or wait for a CPU, averaged over the last minute."""
-    processors: int
+    cpu_count: int
     memory_percent: float | None
     """The share of memory in use, from 0 to 100; None if the kernel does not report it."""
 
@@ -71,7 +71,7 @@ class MachineLoad:
 class TopMeasurements:
     """The CPU and memory measurements that `quaestor top` adds to the status."""
 
-    usages: Mapping[int, SessionUsage]
+    usage_by_pid: Mapping[int, SessionUsage]
     """The CPU and memory use of the members on this host, by pid."""
     machine: MachineLoad
     errors: tuple[str, ...] = ()
@@ -104,7 +104,11 @@ def build_top_listing(
         columns=_build_columns(status.now),
         rows=sorted(rows, key=_SORT_KEYS[order]),
         document=lambda: _build_document(status, rows, measurements.machine),
-        header_lines=(*summary.header_lines, _format_machine_line(measurements.machine, rows), *measurements.errors),
+        header_lines=(
+            *summary.header_lines,
+            _format_machine_load_line(measurements.machine, rows),
+            *measurements.errors,
+        ),
     )
 
 
@@ -114,7 +118,7 @@ def _build_rows(status: ClusterStatus, measurements: TopMeasurements) -> list[To
 
     def build_row(member: MemberView, host: str, state: str, since: float, reason: str) -> TopRow:
         is_local = not status.hosts or host == status.own_host
-        usage = measurements.usages.get(member.pid) if is_local and member.pid is not None else None
+        usage = measurements.usage_by_pid.get(member.pid) if is_local and member.pid is not None else None
         return TopRow(
             member=member,
             host=host,
@@ -128,19 +132,19 @@ def _build_rows(status: ClusterStatus, measurements: TopMeasurements) -> list[To
         )
 
     if status.hosts:
-        members = list_host_members(status.hosts)
+        members = list_members_of_all_hosts(status.hosts)
         return [build_row(one.member, one.host.name, one.state, one.since, one.reason) for one in members]
     return [build_row(one, "", one.state, one.since, one.ejection or one.reason) for one in sort_members(status.tree)]
 
 
-def _rank_worst_first(row: TopRow) -> tuple[int, bool, float]:
+def _build_problems_first_sort_key(row: TopRow) -> tuple[int, bool, float]:
     state = choose_summary_state(row.member) if row.state == row.member.state else row.state
     place = _STATES_WORST_FIRST.index(state) if state in _STATES_WORST_FIRST else 0
-    return place, not row.has_failed_recently, -round((row.cpu_percent or 0.0) / _CPU_SORT_STEP)
+    return place, not row.has_failed_recently, -round((row.cpu_percent or 0.0) / _CPU_SORT_GRANULARITY_PERCENT)
 
 
 _SORT_KEYS: Mapping[SortBy, Callable[[TopRow], float | tuple[int, bool, float]]] = {
-    SortBy.WRONG: _rank_worst_first,
+    SortBy.WRONG: _build_problems_first_sort_key,
     SortBy.CPU: lambda row: -(row.cpu_percent or 0.0),
     SortBy.MEMORY: lambda row: -(row.memory_bytes or 0),
     SortBy.LOAD: lambda row: -(row.load or 0.0),
@@ -152,44 +156,53 @@ _SORT_KEYS: Mapping[SortBy, Callable[[TopRow], float | tuple[int, bool, float]]]
 def _build_columns(now: float) -> tuple[Column[TopRow], ...]:
     return (
         Column(title="MEMBER", text=lambda row: row.member.member),
-        Column(title="HOST", text=lambda row: row.host or NO_VALUE, is_informative=lambda row: bool(row.host)),
+        Column(
+            title="HOST",
+            text=lambda row: row.host or MISSING_VALUE_TEXT,
+            has_content_to_show=lambda row: bool(row.host),
+        ),
         build_member_state_column(lambda row: (row.member, row.state), now),
-        build_member_since_column(lambda row: (row.member, row.since), now, tier=TableTier.CONDENSED),
+        build_state_duration_column(lambda row: (row.member, row.since), now, tier=TableDetailLevel.CONDENSED),
         Column(title="CPU%", text=lambda row: format_decimal(row.cpu_percent, digits=1)),
         Column(
             title="MEM",
             text=lambda row: _format_size(row.memory_bytes),
-            exact_text=lambda row: format_optional_number(row.memory_bytes),
-            tier=TableTier.SMALL,
+            tsv_text=lambda row: format_optional_number(row.memory_bytes),
+            min_detail_level=TableDetailLevel.SMALL,
         ),
-        Column(title="LOAD", text=lambda row: format_decimal(row.load), tier=TableTier.CONDENSED),
-        build_errors_column(lambda row: row.member.error_rate),
-        Column(title="PID", text=lambda row: format_optional_number(row.member.pid), tier=TableTier.FULL),
-        Column(title="RESTARTS", text=lambda row: str(row.member.restarts), tier=TableTier.FULL),
+        Column(title="LOAD", text=lambda row: format_decimal(row.load), min_detail_level=TableDetailLevel.CONDENSED),
+        build_error_rate_column(lambda row: row.member.error_rate),
         Column(
-            title="WHY", text=lambda row: row.reason, is_flexible=True, key_prefix=lambda row: extract_cause(row.reason)
+            title="PID", text=lambda row: format_optional_number(row.member.pid), min_detail_level=TableDetailLevel.FULL
+        ),
+        Column(title="RESTARTS", text=lambda row: str(row.member.restarts), min_detail_level=TableDetailLevel.FULL),
+        Column(
+            title="WHY",
+            text=lambda row: row.reason,
+            has_flexible_width=True,
+            priority_prefix=lambda row: extract_cause(row.reason),
         ),
     )
 
 
 def format_decimal(value: float | None, *, digits: int = 2) -> str:
     """Format a measurement, or return the placeholder if it is None."""
-    return NO_VALUE if value is None else f"{value:.{digits}f}"
+    return MISSING_VALUE_TEXT if value is None else f"{value:.{digits}f}"
 
 
 def _format_size(count: int | None) -> str:
     """Return a number of bytes in three or four characters, like top(1): `9.5M`, `120M`."""
     if count is None:
-        return NO_VALUE
-    for unit, least in _UNITS:
+        return MISSING_VALUE_TEXT
+    for unit, least in _SIZE_UNITS:
         if count >= least:
-            return f"{count / least:.{1 if count < _DECIMAL_BELOW * least else 0}f}{unit}"
+            return f"{count / least:.{1 if count < _SHOW_DECIMAL_PLACE_BELOW * least else 0}f}{unit}"
     return str(count)
 
 
-def _format_machine_line(machine: MachineLoad, rows: list[TopRow]) -> str:
+def _format_machine_load_line(machine: MachineLoad, rows: list[TopRow]) -> str:
     memory = "" if machine.memory_percent is None else f", memory {machine.memory_percent:.0f}%"
-    cpus = f"{machine.processors} CPU{'s' if machine.processors > 1 else ''}"
+    cpus = f"{machine.cpu_count} CPU{'s' if machine.cpu_count > 1 else ''}"
     cpu = [row.cpu_percent for row in rows if row.cpu_percent is not None]
     members_cpu = f"CPU {sum(cpu):.1f}%, " if cpu else ""
     members_memory = _format_size(sum(row.memory_bytes for row in rows if row.memory_bytes is not None))
@@ -201,7 +214,12 @@ def _build_document(status: ClusterStatus, rows: list[TopRow], machine: MachineL
     # The document of the status has the same members in the same order.
     document = build_cluster_document(status)
     members: list[TopMemberDocument] = [
-        {**member, "cpu_percent": _limit_precision(row.cpu_percent), "memory_bytes": row.memory_bytes, "load": row.load}
+        {
+            **member,
+            "cpu_percent": _limit_to_one_decimal(row.cpu_percent),
+            "memory_bytes": row.memory_bytes,
+            "load": row.load,
+        }
         for member, row in zip(document["members"], rows, strict=True)
     ]
     return {
@@ -209,11 +227,11 @@ def _build_document(status: ClusterStatus, rows: list[TopRow], machine: MachineL
         "members": members,
         "machine": {
             "load_average": machine.load_average,
-            "processors": machine.processors,
+            "processors": machine.cpu_count,
             "memory_percent": machine.memory_percent,
         },
     }
 
 
-def _limit_precision(value: float | None) -> float | None:
+def _limit_to_one_decimal(value: float | None) -> float | None:
     return None if value is None else round(value, 1)

@@ -7,19 +7,19 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import partial
 
-from quaestor_actors.actors.messages.view import UNKNOWN, ActorView, HostView, MemberView, TreeView
+from quaestor_actors.actors.messages.view import UNKNOWN_MEMBER_STATE, ActorView, HostView, MemberView, TreeView
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.operations.views.listing import (
     Column,
     OutputListing,
-    TableTier,
+    TableDetailLevel,
     TextSpan,
     build_since_column,
     build_state_column,
     choose_state_colour,
 )
 from quaestor_actors.operations.views.status import ClusterStatus, build_cluster_document, sort_members
-from quaestor_actors.operations.views.text import NO_VALUE, format_optional_number, format_state
+from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, format_optional_number, format_state
 
 
 class TreeNodeKind(StrEnum):
@@ -42,7 +42,7 @@ class LauncherState(StrEnum):
 class TreeNode:
     """One host or process in the displayed supervision tree."""
 
-    connectors: str = ""
+    branch_prefix: str = ""
     """The box-drawing characters that connect the node to its parent."""
     kind: TreeNodeKind
     name: str
@@ -71,7 +71,7 @@ def build_tree_listing(status: ClusterStatus) -> OutputListing[TreeNode]:
         columns=_build_columns(status.now, has_hosts=bool(status.hosts)),
         rows=nodes,
         document=partial(build_cluster_document, status),
-        custom_lines=tuple(_format_node(node, status.now) for node in nodes),
+        lines_instead_of_table=tuple(_format_node(node, status.now) for node in nodes),
     )
 
 
@@ -83,7 +83,7 @@ def _iter_host_trees(status: ClusterStatus) -> Iterator[TreeNode]:
         if host.name == status.own_host:
             yield replace(_build_launcher_node(status), host=host.name)
         for node in _iter_actor_nodes(host.tree):
-            yield replace(node, host=host.name, state=node.state if host.is_current else UNKNOWN)
+            yield replace(node, host=host.name, state=node.state if host.is_current else UNKNOWN_MEMBER_STATE)
 
 
 def _build_host_node(host: HostView, now: float) -> TreeNode:
@@ -105,10 +105,10 @@ def _build_launcher_node(status: ClusterStatus) -> TreeNode:
 
 def _iter_actor_nodes(tree: TreeView) -> Iterator[TreeNode]:
     for root in (actor for actor in tree.actors if actor.parent is None):
-        yield from _iter_branch_nodes(tree, root, "", is_last=True)
+        yield from _iter_subtree_nodes(tree, root, "", is_last=True)
 
 
-def _iter_branch_nodes(tree: TreeView, actor: ActorView, indent: str, *, is_last: bool) -> Iterator[TreeNode]:
+def _iter_subtree_nodes(tree: TreeView, actor: ActorView, indent: str, *, is_last: bool) -> Iterator[TreeNode]:
     joint, below = ("└─ ", "   ") if is_last else ("├─ ", "│  ")
     yield _build_actor_node(actor, indent + joint)
     actors = [child for child in tree.actors if child.parent == actor.name]
@@ -116,14 +116,14 @@ def _iter_branch_nodes(tree: TreeView, actor: ActorView, indent: str, *, is_last
     members = [member for member in sort_members(tree) if member.agent == agent]
     count = len(actors) + len(members)
     for position, child in enumerate(actors, start=1):
-        yield from _iter_branch_nodes(tree, child, indent + below, is_last=position == count)
+        yield from _iter_subtree_nodes(tree, child, indent + below, is_last=position == count)
     for position, member in enumerate(members, start=len(actors) + 1):
         yield _build_member_node(member, indent + below + ("└─ " if position == count else "├─ "), actor.name)
 
 
 def _build_actor_node(actor: ActorView, connectors: str) -> TreeNode:
     return TreeNode(
-        connectors=connectors,
+        branch_prefix=connectors,
         kind=TreeNodeKind.ACTOR,
         name=actor.name,
         parent=actor.parent or "launcher",
@@ -137,7 +137,7 @@ def _build_actor_node(actor: ActorView, connectors: str) -> TreeNode:
 
 def _build_member_node(member: MemberView, connectors: str, parent: str) -> TreeNode:
     return TreeNode(
-        connectors=connectors,
+        branch_prefix=connectors,
         kind=TreeNodeKind.MEMBER,
         name=member.member,
         parent=parent,
@@ -171,7 +171,7 @@ def _format_node(node: TreeNode, now: float) -> tuple[TextSpan, ...]:
     ]
     end = " (process)" if node.kind is TreeNodeKind.MEMBER else ""
     return (
-        (f"{node.connectors}{node.name}  ", None),
+        (f"{node.branch_prefix}{node.name}  ", None),
         (format_state(node.state), colour),
         (", ".join(filter(None, details)) + end, None),
     )
@@ -180,14 +180,16 @@ def _format_node(node: TreeNode, now: float) -> tuple[TextSpan, ...]:
 def _build_columns(now: float, *, has_hosts: bool) -> tuple[Column[TreeNode], ...]:
     host: list[Column[TreeNode]] = [Column(title="HOST", text=lambda one: one.host)] if has_hosts else []
     return (
-        Column(title="NAME", text=lambda one: one.connectors + one.name, exact_text=lambda one: one.name),
+        Column(title="NAME", text=lambda one: one.branch_prefix + one.name, tsv_text=lambda one: one.name),
         *host,
         Column(title="KIND", text=lambda one: one.kind.value),
-        Column(title="PARENT", text=lambda one: one.parent or NO_VALUE, tier=TableTier.WIDE),
+        Column(
+            title="PARENT", text=lambda one: one.parent or MISSING_VALUE_TEXT, min_detail_level=TableDetailLevel.WIDE
+        ),
         build_state_column(lambda one: one.state),
-        build_since_column(lambda one: one.since, now, tier=TableTier.MINI),
+        build_since_column(lambda one: one.since, now, tier=TableDetailLevel.MINI),
         Column(title="PID", text=lambda one: format_optional_number(one.pid)),
         Column(title="PORT", text=lambda one: format_optional_number(one.port)),
         Column(title="RESTARTS", text=lambda one: format_optional_number(one.restarts)),
-        Column(title="WHY", text=lambda one: one.reason, is_flexible=True),
+        Column(title="WHY", text=lambda one: one.reason, has_flexible_width=True),
     )

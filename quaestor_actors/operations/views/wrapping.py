@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 
-from quaestor_actors.operations.views.text import clip_to_width, measure_width
+from quaestor_actors.operations.views.text import clip_to_width, measure_display_width
 
 _COLOUR_PATTERN = re.compile(r"(\x1b\[[0-9;]*m)")
-_RESETS = frozenset({"\x1b[m", "\x1b[0m"})
+_COLOUR_RESET_CODES = frozenset({"\x1b[m", "\x1b[0m"})
 
 
 def wrap_coloured_line(line: str, width: int) -> list[str]:
@@ -25,13 +25,13 @@ def wrap_coloured_line(line: str, width: int) -> list[str]:
     # Text and colour codes alternate.
     for number, piece in enumerate(_COLOUR_PATTERN.split(line)):
         if number % 2:
-            colours = "" if piece in _RESETS else colours + piece
+            colours = "" if piece in _COLOUR_RESET_CODES else colours + piece
             row += piece
             continue
         text = piece
         while text:
             part = clip_to_width(text, left)
-            row, text, left = row + part, text[len(part) :], left - measure_width(part)
+            row, text, left = row + part, text[len(part) :], left - measure_display_width(part)
             if text:
                 rows.append(f"{row}\x1b[0m" if colours else row)
                 row, left = colours, width

@@ -14,11 +14,11 @@ from quaestor_actors.operations.views.listing import (
     Colour,
     Column,
     OutputListing,
-    TableTier,
+    TableDetailLevel,
     build_host_field,
     build_since_column,
 )
-from quaestor_actors.operations.views.text import NO_VALUE, format_timestamp
+from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, format_timestamp
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.listings import XdsClientDocument, XdsDocument
@@ -38,7 +38,7 @@ _STATE_COLOURS = {
     XdsClientState.BEHIND: Colour.YELLOW,
     XdsClientState.REJECTS: Colour.RED,
 }
-_MAX_NAMES = 3
+_MAX_LISTED_ITEMS = 3
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,13 +59,13 @@ class XdsClientRow:
     @property
     def user_agent(self) -> str:
         """The name and the version of the client's library."""
-        return f"{self.client.user_agent} {self.client.user_agent_version}".strip() or NO_VALUE
+        return f"{self.client.user_agent} {self.client.user_agent_version}".strip() or MISSING_VALUE_TEXT
 
     @property
     def reason(self) -> str:
         """A text that lists the client's rejected resources and its services without locations, if any."""
         unserved = self.client.unserved
-        missing = (f"no location of {summarise_names(unserved)}",) if unserved else ()
+        missing = (f"no location of {summarise_service_names(unserved)}",) if unserved else ()
         return "; ".join((*map(describe_rejection, self.client.rejections), *missing))
 
 
@@ -74,10 +74,10 @@ def describe_rejection(rejection: RejectionView) -> str:
     return f"the {rejection.kind} {rejection.resource or '(not named)'}: {rejection.reason}"
 
 
-def summarise_names(services: Sequence[str]) -> str:
+def summarise_service_names(services: Sequence[str]) -> str:
     """Join the first few service names, and say how many more there are."""
-    rest = len(services) - _MAX_NAMES
-    first_names = ", ".join(services[:_MAX_NAMES])
+    rest = len(services) - _MAX_LISTED_ITEMS
+    first_names = ", ".join(services[:_MAX_LISTED_ITEMS])
     return f"{first_names} and {rest} more" if rest > 0 else first_names
 
 
@@ -87,17 +87,20 @@ def list_rejection_facts(rows: Sequence[XdsClientRow]) -> list[tuple[str, str]]:
     Only the first pair has a label.
     """
     facts = [
-        f"{row.client.address} (node {row.client.node_id or NO_VALUE}, "
+        f"{row.client.address} (node {row.client.node_id or MISSING_VALUE_TEXT}, "
         f"{row.user_agent}) rejects {describe_rejection(each)}"
         for row in rows
         for each in row.client.rejections
     ]
-    if len(facts) > _MAX_NAMES:
-        facts = [*facts[:_MAX_NAMES], f"and {len(facts) - _MAX_NAMES} more: {format_advised_command('xds')}"]
+    if len(facts) > _MAX_LISTED_ITEMS:
+        facts = [
+            *facts[:_MAX_LISTED_ITEMS],
+            f"and {len(facts) - _MAX_LISTED_ITEMS} more: {format_advised_command('xds')}",
+        ]
     return [("" if number else "clients", text) for number, text in enumerate(facts)]
 
 
-def build_clients_listing(
+def build_xds_clients_listing(
     rows: Sequence[XdsClientRow], *, cluster: str, addresses: Iterable[str], now: float, remarks: tuple[str, ...] = ()
 ) -> OutputListing[XdsClientRow]:
     """Build the table of xDS clients.
@@ -113,7 +116,7 @@ def build_clients_listing(
         "schemaVersion": SCHEMA_VERSION,
         "cluster": cluster,
         "addresses": list(addresses),
-        "clients": [build_client_document(row, now) for row in rows],
+        "clients": [build_xds_client_document(row, now) for row in rows],
     }
     return OutputListing(
         columns=_build_columns(now),
@@ -126,22 +129,32 @@ def build_clients_listing(
 def _build_columns(now: float) -> tuple[Column[XdsClientRow], ...]:
     return (
         Column(title="CLIENT", text=lambda one: one.client.address),
-        Column(title="HOST", text=lambda one: one.host or NO_VALUE, is_informative=lambda one: bool(one.host)),
-        Column(title="NODE", text=lambda one: one.client.node_id or NO_VALUE, tier=TableTier.CONDENSED),
-        Column(title="LIBRARY", text=lambda one: one.user_agent, tier=TableTier.FULL),
+        Column(
+            title="HOST",
+            text=lambda one: one.host or MISSING_VALUE_TEXT,
+            has_content_to_show=lambda one: bool(one.host),
+        ),
+        Column(
+            title="NODE",
+            text=lambda one: one.client.node_id or MISSING_VALUE_TEXT,
+            min_detail_level=TableDetailLevel.CONDENSED,
+        ),
+        Column(title="LIBRARY", text=lambda one: one.user_agent, min_detail_level=TableDetailLevel.FULL),
         Column(
             title="SERVICES",
-            text=lambda one: summarise_names(one.client.services) or NO_VALUE,
-            exact_text=lambda one: ",".join(one.client.services),
-            tier=TableTier.SMALL,
+            text=lambda one: summarise_service_names(one.client.services) or MISSING_VALUE_TEXT,
+            tsv_text=lambda one: ",".join(one.client.services),
+            min_detail_level=TableDetailLevel.SMALL,
         ),
         Column(title="STATE", text=lambda one: one.state.value, colour=lambda one: _STATE_COLOURS[one.state]),
-        build_since_column(lambda one: now - one.client.connected_s, now, tier=TableTier.CONDENSED),
-        Column(title="WHY", text=lambda one: one.reason, is_flexible=True, key_prefix=lambda one: one.reason),
+        build_since_column(lambda one: now - one.client.connected_s, now, tier=TableDetailLevel.CONDENSED),
+        Column(
+            title="WHY", text=lambda one: one.reason, has_flexible_width=True, priority_prefix=lambda one: one.reason
+        ),
     )
 
 
-def build_client_document(row: XdsClientRow, now: float) -> XdsClientDocument:
+def build_xds_client_document(row: XdsClientRow, now: float) -> XdsClientDocument:
     """Return an xDS client as JSON data."""
     client = row.client
     return {

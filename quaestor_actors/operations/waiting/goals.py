@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import TYPE_CHECKING, assert_never
 
-from quaestor_actors.actors.messages.view import UNKNOWN
+from quaestor_actors.actors.messages.view import UNKNOWN_MEMBER_STATE
 from quaestor_actors.core.hosts.selector import qualify_with_host
 from quaestor_actors.core.job.formatting import summarize_run
 from quaestor_actors.core.job.record import JobRunOutcome
@@ -15,9 +15,9 @@ from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.states import (
     AgentPhase,
     DisplayState,
-    HostPresence,
+    HostConnectionState,
     MemberState,
-    PlanVerb,
+    PlanActionKind,
 )
 from quaestor_actors.operations.views.next_step import describe_next_step
 from quaestor_actors.operations.views.status import choose_summary_state, sort_members
@@ -47,7 +47,7 @@ class WantedState(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Goal:
+class MemberGoal:
     """The state that a command waits for one member to reach, with the member's state before the command."""
 
     member: str
@@ -59,7 +59,7 @@ class Goal:
     incarnation: int = 0
     rolling_restarts_before: int | None = None
     """The agent's count of rolling restarts before the command, or None if this is no rolling restart."""
-    has_verdict: bool = False
+    has_trial_verdict: bool = False
     """Whether the trial of the configuration change is over.
 
     From then on only the member's current state counts, and its process may still be the old one.
@@ -86,7 +86,7 @@ class GoalProgress(StrEnum):
 class GoalState:
     """The progress of one goal, with the member's current state and its reason."""
 
-    goal: Goal
+    goal: MemberGoal
     progress: GoalProgress
     state: str
     """The current state of the member."""
@@ -94,7 +94,7 @@ class GoalState:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Blocker:
+class WaitBlocker:
     """A member or a host for which a command still waits."""
 
     name: str
@@ -104,14 +104,14 @@ class Blocker:
     """The text that says what the cluster will do next about this member or host."""
 
 
-UP_STATES = frozenset({MemberState.SERVING, MemberState.DRAINED})
+SERVING_OR_DRAINED_STATES = frozenset({MemberState.SERVING, MemberState.DRAINED})
 STOPPED_STATES = frozenset({MemberState.STOPPED, MemberState.FAILED})
 _STOPPING_STATES = frozenset({MemberState.DRAINING, MemberState.STOPPING})
 
 
 def build_goals(
     tree: TreeView, members: Iterable[str], outcome: WantedState, *, host: str = "", is_rolling: bool = False
-) -> tuple[Goal, ...]:
+) -> tuple[MemberGoal, ...]:
     """Return one goal per member, each with the same wanted state.
 
     Args:
@@ -125,7 +125,7 @@ def build_goals(
     rolling = {agent.agent: agent.rolling_restarts for agent in tree.agents} if is_rolling else {}
     found = []
     for name in members:
-        goal = Goal(
+        goal = MemberGoal(
             member=name, outcome=outcome, host=host, rolling_restarts_before=rolling.get(MemberName.parse(name).agent)
         )
         if (member := known.get(name)) is not None:
@@ -135,7 +135,7 @@ def build_goals(
     return tuple(found)
 
 
-def build_plan_goals(plan: ChangePlan, spec: ClusterSpec, tree: TreeView, *, host: str = "") -> tuple[Goal, ...]:
+def build_plan_goals(plan: ChangePlan, spec: ClusterSpec, tree: TreeView, *, host: str = "") -> tuple[MemberGoal, ...]:
     """Return the goals for all members that a configuration plan changes or that are still being replaced.
 
     Args:
@@ -161,9 +161,9 @@ def build_plan_goals(plan: ChangePlan, spec: ClusterSpec, tree: TreeView, *, hos
 
 def _derive_wanted_states(action: PlanAction, spec: ClusterSpec, tree: TreeView) -> dict[str, WantedState]:
     states_by_action: dict[str, WantedState] = {
-        PlanVerb.START: WantedState.REPLACED,
-        PlanVerb.REPLACE: WantedState.RESTARTED,
-        PlanVerb.STOP: WantedState.GONE,
+        PlanActionKind.START: WantedState.REPLACED,
+        PlanActionKind.REPLACE: WantedState.RESTARTED,
+        PlanActionKind.STOP: WantedState.GONE,
     }
     outcome = states_by_action.get(action.verb)
     if outcome is None:
@@ -176,7 +176,7 @@ def _derive_wanted_states(action: PlanAction, spec: ClusterSpec, tree: TreeView)
     return {name: outcome for agent in spec.agents if agent.agent_type == action.subject for name in agent.members}
 
 
-def check_goals(hosts: Iterable[HostView], goals: Sequence[Goal]) -> list[GoalState]:
+def check_goals(hosts: Iterable[HostView], goals: Sequence[MemberGoal]) -> list[GoalState]:
     """Return the progress of each goal, based on the hosts' current status.
 
     All goals on a host that does not answer are open.
@@ -189,24 +189,29 @@ def check_goals(hosts: Iterable[HostView], goals: Sequence[Goal]) -> list[GoalSt
     for host in hosts:
         on_this_host = [goal for goal in goals if goal.host == host.name]
         if host.is_current and host.tree is not None:
-            found += _check_tree(host.tree, on_this_host)
+            found += _check_goals_on_host(host.tree, on_this_host)
         else:
-            state = "" if host.state in {HostPresence.JOINED, HostPresence.HERE} else f" is {format_state(host.state)}"
+            state = (
+                ""
+                if host.state in {HostConnectionState.JOINED, HostConnectionState.HERE}
+                else f" is {format_state(host.state)}"
+            )
             why = f"{host.name}{state}: {host.reason}"
             found += [
-                GoalState(goal=goal, progress=GoalProgress.OPEN, state=UNKNOWN, reason=why) for goal in on_this_host
+                GoalState(goal=goal, progress=GoalProgress.OPEN, state=UNKNOWN_MEMBER_STATE, reason=why)
+                for goal in on_this_host
             ]
     return found
 
 
-def _check_tree(tree: TreeView, goals: Iterable[Goal]) -> list[GoalState]:
+def _check_goals_on_host(tree: TreeView, goals: Iterable[MemberGoal]) -> list[GoalState]:
     known = {member.member: member for member in tree.members}
     agents = {agent.agent: agent for agent in tree.agents}
     found = []
     for goal in goals:
         agent = agents.get(MemberName.parse(goal.member).agent)
         state = _evaluate_goal(goal, known.get(goal.member), agent)
-        if goal.has_verdict and goal.member not in known and MemberName.parse(goal.member).agent in tree.scaled:
+        if goal.has_trial_verdict and goal.member not in known and MemberName.parse(goal.member).agent in tree.scaled:
             # An operator has scaled it away meanwhile.
             continue
         if goal.rolling_restarts_before is not None and agent is not None and state.progress is GoalProgress.OPEN:
@@ -217,29 +222,33 @@ def _check_tree(tree: TreeView, goals: Iterable[Goal]) -> list[GoalState]:
     return found
 
 
-def _evaluate_goal(goal: Goal, member: MemberView | None, agent: AgentView | None) -> GoalState:
+def _evaluate_goal(goal: MemberGoal, member: MemberView | None, agent: AgentView | None) -> GoalState:
     if member is None:
         return _evaluate_missing_member(goal, agent)
-    if member.state == UNKNOWN:
-        return GoalState(goal=goal, progress=GoalProgress.OPEN, state=UNKNOWN, reason=member.reason)
-    if member.job is not None and goal.outcome is not WantedState.GONE and not goal.has_verdict:
+    if member.state == UNKNOWN_MEMBER_STATE:
+        return GoalState(goal=goal, progress=GoalProgress.OPEN, state=UNKNOWN_MEMBER_STATE, reason=member.reason)
+    if member.job is not None and goal.outcome is not WantedState.GONE and not goal.has_trial_verdict:
         return _evaluate_job_goal(goal, member, member.job)
     # The run of a removed job may finish, however long that takes.
-    is_final = goal.has_verdict and (goal.outcome is not WantedState.GONE or member.job is not None)
-    progress = _judge_after_verdict(goal, member, agent) if is_final else _judge_progress(goal, member, agent)
+    is_final = goal.has_trial_verdict and (goal.outcome is not WantedState.GONE or member.job is not None)
+    progress = (
+        _evaluate_progress_after_trial(goal, member, agent)
+        if is_final
+        else _evaluate_goal_progress(goal, member, agent)
+    )
     is_tried = (
         agent is not None
         and agent.is_one_off
         and agent.affected
         and goal.outcome in {WantedState.RESTARTED, WantedState.REPLACED}
     )
-    if is_tried and (member.state in UP_STATES or (member.completed and member.failed_at is not None)):
+    if is_tried and (member.state in SERVING_OR_DRAINED_STATES or (member.completed and member.failed_at is not None)):
         # A change needs the step to end, and the verdict reports its failure.
         progress = GoalProgress.OPEN
     return GoalState(goal=goal, progress=progress, state=choose_summary_state(member), reason=member.reason)
 
 
-def _evaluate_job_goal(goal: Goal, member: MemberView, job: JobView) -> GoalState:
+def _evaluate_job_goal(goal: MemberGoal, member: MemberView, job: JobView) -> GoalState:
     """Return the progress of a goal whose member is a job.
 
     `stop` pauses a job; `start` and `restart` resume its schedule.
@@ -259,10 +268,10 @@ def _evaluate_job_goal(goal: Goal, member: MemberView, job: JobView) -> GoalStat
     return state if is_open.get(goal.outcome) else replace(state, progress=GoalProgress.REACHED)
 
 
-def _evaluate_missing_member(goal: Goal, agent: AgentView | None) -> GoalState:
+def _evaluate_missing_member(goal: MemberGoal, agent: AgentView | None) -> GoalState:
     """Return the progress of a goal whose member does not exist yet, or no longer exists."""
     # A member that a settled change has lost was removed by it, or has moved to another host.
-    is_removed = goal.has_verdict and goal.state_before is not None
+    is_removed = goal.has_trial_verdict and goal.state_before is not None
     if goal.outcome in {WantedState.STOPPED, WantedState.GONE} or is_removed:
         return GoalState(goal=goal, progress=GoalProgress.REACHED, state=DisplayState.NOT_THERE.value)
     # An agent that runs has reported all its members; before that, one may be missing here. A rolling restart has no
@@ -275,13 +284,13 @@ def _evaluate_missing_member(goal: Goal, agent: AgentView | None) -> GoalState:
     return GoalState(goal=goal, progress=GoalProgress.OPEN, state=DisplayState.NOT_THERE.value)
 
 
-def _judge_progress(goal: Goal, member: MemberView, agent: AgentView | None) -> GoalProgress:
+def _evaluate_goal_progress(goal: MemberGoal, member: MemberView, agent: AgentView | None) -> GoalProgress:
     """Return whether a member has reached its wanted state, has failed to, or still may.
 
     A job that has done its work counts as serving.
     """
     has_new_process = member.incarnation > goal.incarnation
-    has_changed = has_new_process or goal.state_before not in {member.state, UNKNOWN}
+    has_changed = has_new_process or goal.state_before not in {member.state, UNKNOWN_MEMBER_STATE}
     match goal.outcome:
         case WantedState.GONE:
             return GoalProgress.OPEN
@@ -296,12 +305,14 @@ def _judge_progress(goal: Goal, member: MemberView, agent: AgentView | None) -> 
         case WantedState.SERVING:
             is_reached = member.state == MemberState.SERVING or (member.completed and has_changed)
         case WantedState.RESTARTED:
-            is_reached = (member.state in UP_STATES or member.completed) and has_new_process
+            is_reached = (member.state in SERVING_OR_DRAINED_STATES or member.completed) and has_new_process
         case WantedState.REPLACED:
             is_pending = agent is None or member.member in agent.to_replace
             # A member that was stopped by hand stays stopped.
             is_as_before = member.state == goal.state_before == MemberState.STOPPED
-            is_reached = not is_pending and (member.state in UP_STATES or member.completed or is_as_before)
+            is_reached = not is_pending and (
+                member.state in SERVING_OR_DRAINED_STATES or member.completed or is_as_before
+            )
         case _:
             assert_never(goal.outcome)
     if is_reached:
@@ -312,7 +323,7 @@ def _judge_progress(goal: Goal, member: MemberView, agent: AgentView | None) -> 
     return GoalProgress.FAILED if member.state in STOPPED_STATES and has_changed else GoalProgress.OPEN
 
 
-def _judge_after_verdict(goal: Goal, member: MemberView, agent: AgentView | None) -> GoalProgress:
+def _evaluate_progress_after_trial(goal: MemberGoal, member: MemberView, agent: AgentView | None) -> GoalProgress:
     """Return the progress of a goal after the trial of the configuration has ended.
 
     The goal is reached if the member runs as configured.
@@ -335,10 +346,12 @@ def _judge_after_verdict(goal: Goal, member: MemberView, agent: AgentView | None
         case _:
             # A member in a crash loop serves between its crashes.
             is_stable = member.failures <= 1 or goal.outcome is WantedState.RESTARTED
-            return GoalProgress.REACHED if member.state in UP_STATES and is_stable else GoalProgress.OPEN
+            return (
+                GoalProgress.REACHED if member.state in SERVING_OR_DRAINED_STATES and is_stable else GoalProgress.OPEN
+            )
 
 
-def find_blockers(hosts: Iterable[HostView], states: Sequence[GoalState], now: float) -> list[Blocker]:
+def find_blockers(hosts: Iterable[HostView], states: Sequence[GoalState], now: float) -> list[WaitBlocker]:
     """Return the members and hosts that keep a command's goals from being reached.
 
     Members that are serving in the meantime come last.
@@ -350,19 +363,19 @@ def find_blockers(hosts: Iterable[HostView], states: Sequence[GoalState], now: f
         states: of all goals.
         now: seconds since the epoch.
     """
-    found: list[Blocker] = []
+    found: list[WaitBlocker] = []
     for host in hosts:
         still_open = [
             each.goal.member for each in states if each.goal.host == host.name and each.progress is GoalProgress.OPEN
         ]
         if host.is_current and host.tree is not None:
-            found += _find_tree_blockers(host.tree, still_open, now, host.name)
+            found += _find_blockers_on_host(host.tree, still_open, now, host.name)
         elif still_open:
-            found.append(Blocker(name=f"host {host.name}", state=host.state, reason=host.reason))
+            found.append(WaitBlocker(name=f"host {host.name}", state=host.state, reason=host.reason))
     return sorted(found, key=lambda one: one.state == MemberState.SERVING)
 
 
-def _find_tree_blockers(tree: TreeView, still_open: Sequence[str], now: float, host: str) -> list[Blocker]:
+def _find_blockers_on_host(tree: TreeView, still_open: Sequence[str], now: float, host: str) -> list[WaitBlocker]:
     agents = {agent.agent: agent for agent in tree.agents}
     concerned = {MemberName.parse(name).agent for name in still_open}
     members = sort_members(tree)
@@ -373,14 +386,14 @@ def _find_tree_blockers(tree: TreeView, still_open: Sequence[str], now: float, h
         for member in members
         if MemberName.parse(member.member).agent in concerned
         and member.member not in still_open
-        and member.state not in {*UP_STATES, *STOPPED_STATES, UNKNOWN}
+        and member.state not in {*SERVING_OR_DRAINED_STATES, *STOPPED_STATES, UNKNOWN_MEMBER_STATE}
     ]
     ordered = sorted(
         [*there, *others], key=lambda one: (one.state == MemberState.SERVING, one.member not in still_open)
     )
     known = {member.member for member in members}
     missing = [
-        Blocker(
+        WaitBlocker(
             name=qualify_with_host(name, host),
             state=DisplayState.NOT_THERE.value,
             reason=("its agent has not reported it yet"),
@@ -394,10 +407,10 @@ def _find_tree_blockers(tree: TreeView, still_open: Sequence[str], now: float, h
     ]
 
 
-def _build_blocker(member: MemberView, agent: AgentView | None, now: float, host: str = "") -> Blocker:
-    is_content = member.state in UP_STATES and not member.awaits_idle
+def _build_blocker(member: MemberView, agent: AgentView | None, now: float, host: str = "") -> WaitBlocker:
+    is_content = member.state in SERVING_OR_DRAINED_STATES and not member.awaits_idle
     next_step = "" if agent is None or is_content else describe_next_step(member, agent, now, host=host)
-    return Blocker(
+    return WaitBlocker(
         name=qualify_with_host(member.member, host),
         state=member.display_state,
         reason=member.reason,
@@ -405,7 +418,9 @@ def _build_blocker(member: MemberView, agent: AgentView | None, now: float, host
     )
 
 
-def find_shutdown_blockers(members: Iterable[MemberView], agents: Mapping[str, AgentView], now: float) -> list[Blocker]:
+def find_shutdown_blockers(
+    members: Iterable[MemberView], agents: Mapping[str, AgentView], now: float
+) -> list[WaitBlocker]:
     """Return the members that are still stopping and so delay the cluster's shutdown.
 
     The shutdown leaves the other members running.
@@ -415,22 +430,22 @@ def find_shutdown_blockers(members: Iterable[MemberView], agents: Mapping[str, A
     return [_build_blocker(member, agents.get(MemberName.parse(member.member).agent), now) for member in going]
 
 
-def format_blocker_line(found: Sequence[Blocker]) -> str:
+def format_blocker_line(found: Sequence[WaitBlocker]) -> str:
     """Return a "waiting for" line that names the first blocker and counts the others.
 
     The line stays the same until something changes.
     """
     return escape_unprintable(
-        f"waiting for {name_first_blocker(found)}: {format_state(found[0].state)}: {found[0].reason}"
+        f"waiting for {summarise_blocker_names(found)}: {format_state(found[0].state)}: {found[0].reason}"
     )
 
 
-def name_first_blocker(found: Sequence[Blocker]) -> str:
+def summarise_blocker_names(found: Sequence[WaitBlocker]) -> str:
     """Return the name of the first blocker, and the number of others."""
     return f"{found[0].name} and {len(found) - 1} more" if len(found) > 1 else found[0].name
 
 
-def format_reached_count(states: Sequence[GoalState]) -> str:
+def format_reached_goal_count(states: Sequence[GoalState]) -> str:
     """Format the count of reached goals, such as `2/5`, or return an empty string for a single goal."""
     reached = sum(each.progress is GoalProgress.REACHED for each in states)
     return f"{reached}/{len(states)}" if len(states) > 1 else ""

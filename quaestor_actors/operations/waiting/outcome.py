@@ -1,6 +1,6 @@
 """Pure functions that decide whether a requested change has succeeded, has failed or is in progress.
 
-The commands and the API judge every change with `judge_change`.
+The commands and the API judge every change with `evaluate_change`.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from quaestor_actors.core.states import (
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import THIS_HOST
 from quaestor_actors.operations.waiting.goals import (
-    Goal,
     GoalProgress,
     GoalState,
+    MemberGoal,
     WantedState,
     check_goals,
     format_unreached_goals,
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from quaestor_actors.actors.messages.view import ConfigurationView, HostView, TreeView
     from quaestor_actors.core.changes.verdict import Canary
 
-FAILED_RESULTS = frozenset(
+FAILED_CONFIG_OUTCOMES = frozenset(
     {ConfigurationOutcome.ROLLED_BACK, ConfigurationOutcome.PAUSED, ConfigurationOutcome.ABORTED}
 )
 
@@ -45,16 +45,16 @@ class WantedConfiguration:
 
     It is 0 for a launcher of version 0.1.0, which keeps no history.
     """
-    needs_verdict: bool = True
+    needs_successful_trial: bool = True
     """Whether the configuration must pass a trial before the change counts as done.
 
     It is False if the entry has no trial, or was reverted to the last good configuration.
     """
-    needs_all_members: bool = True
+    needs_all_members_serving: bool = True
     """Whether members that the change does not touch must be serving, too."""
     canary: Canary | None = None
     """The number or share of each agent's members that get the configuration, or None for all of them."""
-    is_trial_running: bool = False
+    has_trial_begun_before_canary: bool = False
     """Whether the trial had already begun when the canary was requested."""
     new_agents: frozenset[str] = frozenset()
     """The names of the agents that the configuration adds. Their members are unknown until they start."""
@@ -66,7 +66,7 @@ class RequestedChange:
 
     title: str
     """The name of the change as shown to the user, such as `restart Worker`."""
-    goals: tuple[Goal, ...] = ()
+    goals: tuple[MemberGoal, ...] = ()
     host: str = THIS_HOST
     """The host whose configuration changes, if the change is a configuration change."""
     configuration: WantedConfiguration | None = None
@@ -75,7 +75,7 @@ class RequestedChange:
     """The error message for a part of the change that is already known to fail, or an empty string."""
 
     @property
-    def names_hosts(self) -> bool:
+    def targets_named_hosts(self) -> bool:
         """Whether the change targets hosts by their names instead of only the local host."""
         return bool(self.host) or any(goal.host for goal in self.goals)
 
@@ -86,14 +86,14 @@ class ChangeOutcome:
 
     change: RequestedChange
     progress: GoalProgress
-    states: Sequence[GoalState]
+    goal_states: Sequence[GoalState]
     error: str = ""
     """The error message for the user if the change has failed."""
     configuration: ConfigurationView | None = None
     """The host's last configuration change, or None if the request applies no configuration."""
 
 
-def judge_change(change: RequestedChange, hosts: Mapping[str, HostView]) -> ChangeOutcome:
+def evaluate_change(change: RequestedChange, hosts: Mapping[str, HostView]) -> ChangeOutcome:
     """Evaluate whether a requested change has succeeded, has failed or is still in progress.
 
     Args:
@@ -103,19 +103,21 @@ def judge_change(change: RequestedChange, hosts: Mapping[str, HostView]) -> Chan
     host = hosts.get(change.host)
     tree = host.tree if host is not None and host.is_current else None
     if change.configuration is not None and host is not None and tree is not None:
-        return _judge_configuration(change, change.configuration, host, tree)
+        return _evaluate_configuration_change(change, change.configuration, host, tree)
     states = check_goals(hosts.values(), change.goals)
-    outcome = ChangeOutcome(change=change, progress=GoalProgress.OPEN, states=states)
-    if not hosts or change.configuration is not None or _has_progress(states, GoalProgress.OPEN):
+    outcome = ChangeOutcome(change=change, progress=GoalProgress.OPEN, goal_states=states)
+    if not hosts or change.configuration is not None or _has_goal_with_progress(states, GoalProgress.OPEN):
         return outcome
-    if _has_progress(states, GoalProgress.FAILED):
-        return _mark_failed(outcome, format_unreached_goals(states, ""))
+    if _has_goal_with_progress(states, GoalProgress.FAILED):
+        return _mark_outcome_failed(outcome, format_unreached_goals(states, ""))
     return (
-        _mark_failed(outcome, f" {change.error}") if change.error else replace(outcome, progress=GoalProgress.REACHED)
+        _mark_outcome_failed(outcome, f" {change.error}")
+        if change.error
+        else replace(outcome, progress=GoalProgress.REACHED)
     )
 
 
-def _judge_configuration(
+def _evaluate_configuration_change(
     change: RequestedChange, wanted: WantedConfiguration, host: HostView, tree: TreeView
 ) -> ChangeOutcome:
     """Evaluate the progress of a configuration change on one host.
@@ -123,50 +125,58 @@ def _judge_configuration(
     The verdict of the trial counts first, then the commit, and then the members.
     """
     view = tree.change
-    error = "" if view is None else _find_error(wanted, view, tree)
-    is_open = bool(error) or (view is not None and wanted.needs_verdict and view.result == ConfigurationOutcome.TRIAL)
+    error = "" if view is None else _find_configuration_error(wanted, view, tree)
+    is_open = bool(error) or (
+        view is not None and wanted.needs_successful_trial and view.result == ConfigurationOutcome.TRIAL
+    )
     is_canary = wanted.canary is not None and view is not None and bool(view.canary)
     is_decided = not is_open and not is_canary
-    goals = _list_goals(change, wanted, tree, is_canary=is_canary)
+    goals = _list_current_goals(change, wanted, tree, is_canary=is_canary)
     if is_decided and (removed := set(tree.to_remove)):
         # An abort removes the members that the trial has added.
         goals = tuple(replace(goal, outcome=WantedState.GONE) if goal.member in removed else goal for goal in goals)
     # Without a history there is no verdict, so only a new process shows that a member has changed.
-    states = check_goals([host], [replace(goal, has_verdict=is_decided and view is not None) for goal in goals])
+    states = check_goals([host], [replace(goal, has_trial_verdict=is_decided and view is not None) for goal in goals])
     if is_open and view is not None and view.former is not None:
-        states = _reopen_reverted(states, tree)
-    outcome = ChangeOutcome(change=change, progress=GoalProgress.OPEN, states=states, configuration=view)
+        states = _reopen_reverted_member_goals(states, tree)
+    outcome = ChangeOutcome(change=change, progress=GoalProgress.OPEN, goal_states=states, configuration=view)
     if error:
-        return _mark_failed(outcome, f" {error}")
+        return _mark_outcome_failed(outcome, f" {error}")
     if is_open:
         return outcome
     if is_decided:
         states = [*states, *_check_members_without_goal(wanted, host, tree, goals)]
-        outcome = replace(outcome, states=states)
-        if _is_committing(tree):
+        outcome = replace(outcome, goal_states=states)
+        if _is_replacing_or_removing_actors(tree):
             return outcome
     if failed := [each for each in states if each.progress is GoalProgress.FAILED]:
-        return _mark_failed(outcome, format_unreached_goals(failed, " not all members serve with the configuration:"))
-    is_reported = is_canary or not _has_silent_agent(wanted, tree)
-    is_done = is_reported and not _has_progress(states, GoalProgress.OPEN)
+        return _mark_outcome_failed(
+            outcome, format_unreached_goals(failed, " not all members serve with the configuration:")
+        )
+    is_reported = is_canary or not _has_unreported_new_agent(wanted, tree)
+    is_done = is_reported and not _has_goal_with_progress(states, GoalProgress.OPEN)
     return replace(outcome, progress=GoalProgress.REACHED) if is_done else outcome
 
 
-def _find_error(wanted: WantedConfiguration, view: ConfigurationView, tree: TreeView) -> str:
+def _find_configuration_error(wanted: WantedConfiguration, view: ConfigurationView, tree: TreeView) -> str:
     """Return why the requested configuration will not come into force, or an empty string if it still may.
 
     The result is also empty if the configuration is in force.
     """
     if view.number != wanted.number:
         return f"configuration {view.number} has replaced {wanted.number} meanwhile ({view.how} by {view.by})"
-    if not wanted.needs_verdict:
+    if not wanted.needs_successful_trial:
         return ""
-    if view.result in FAILED_RESULTS:
+    if view.result in FAILED_CONFIG_OUTCOMES:
         return view.differs or view.reason
     if wanted.canary is None and view.canary:
         others = f"`{format_advised_command('promote')}` gives it to the others"
         return f"configuration {view.number} is a canary, so only some members have it; {others}"
-    return explain_late_canary(tree, wanted.canary) if wanted.canary is not None and wanted.is_trial_running else ""
+    return (
+        explain_late_canary(tree, wanted.canary)
+        if wanted.canary is not None and wanted.has_trial_begun_before_canary
+        else ""
+    )
 
 
 def explain_late_canary(tree: TreeView, canary: Canary) -> str:
@@ -175,13 +185,15 @@ def explain_late_canary(tree: TreeView, canary: Canary) -> str:
     Return an empty string if the canary is not too late.
     """
     view = tree.change
-    if view is None or view.former is None or view.result in FAILED_RESULTS:
+    if view is None or view.former is None or view.result in FAILED_CONFIG_OUTCOMES:
         return ""
     if view.result == ConfigurationOutcome.GOOD:
         who, back = "all members have", format_advised_command("rollback")
     else:
         counts = Counter(each.agent for each in tree.members)
-        late = next((each for each in tree.agents if each.changed > canary.count_among(counts[each.agent])), None)
+        late = next(
+            (each for each in tree.agents if each.changed > canary.count_canaries_among(counts[each.agent])), None
+        )
         if late is None:
             return ""
         who, back = f"{late.changed} members of {late.agent} have", format_advised_command("abort")
@@ -191,21 +203,21 @@ def explain_late_canary(tree: TreeView, canary: Canary) -> str:
     )
 
 
-def _list_goals(
+def _list_current_goals(
     change: RequestedChange, wanted: WantedConfiguration, tree: TreeView, *, is_canary: bool
-) -> tuple[Goal, ...]:
+) -> tuple[MemberGoal, ...]:
     """Return the goals of a change, including goals for members that were unknown when it began."""
     # The agents choose the canaries. Whatever else the plan names waits for `promote`.
     known = () if is_canary else change.goals
     late = (
-        Goal(member=each.member, outcome=WantedState.REPLACED, host=change.host)
+        MemberGoal(member=each.member, outcome=WantedState.REPLACED, host=change.host)
         for each in tree.members
         if (each.is_changed if is_canary else each.agent in wanted.new_agents)
     )
     return (*known, *late)
 
 
-def _reopen_reverted(states: Sequence[GoalState], tree: TreeView) -> list[GoalState]:
+def _reopen_reverted_member_goals(states: Sequence[GoalState], tree: TreeView) -> list[GoalState]:
     """Reopen the goals of members that were restarted with the old configuration after a failed trial."""
     unchanged = {each.member for each in tree.members if not each.is_changed and not each.job}
     return [
@@ -217,14 +229,14 @@ def _reopen_reverted(states: Sequence[GoalState], tree: TreeView) -> list[GoalSt
 
 
 def _check_members_without_goal(
-    wanted: WantedConfiguration, host: HostView, tree: TreeView, goals: Sequence[Goal]
+    wanted: WantedConfiguration, host: HostView, tree: TreeView, goals: Sequence[MemberGoal]
 ) -> list[GoalState]:
     """Return unreached goals for other members that do not run as configured but had no goal yet."""
     touched = {name for agent in tree.agents for name in agent.to_replace}
     kept = (
         each.member
         for each in tree.members
-        if wanted.needs_all_members
+        if wanted.needs_all_members_serving
         or each.member in touched
         or (each.state == MemberState.STARTING and not each.failures)
     )
@@ -233,19 +245,21 @@ def _check_members_without_goal(
     )
     named, incarnations = {goal.member for goal in goals}, {each.member: each.incarnation for each in tree.members}
     others = [
-        Goal(member=name, outcome=outcome, host=host.name, incarnation=incarnations.get(name, 0), has_verdict=True)
+        MemberGoal(
+            member=name, outcome=outcome, host=host.name, incarnation=incarnations.get(name, 0), has_trial_verdict=True
+        )
         for name, outcome in outcomes.items()
         if name not in named
     ]
     return [each for each in check_goals([host], others) if each.progress is not GoalProgress.REACHED]
 
 
-def _is_committing(tree: TreeView) -> bool:
+def _is_replacing_or_removing_actors(tree: TreeView) -> bool:
     """Return whether the host is still removing or replacing an actor, such as a balancer or supervisor."""
     return any(each.state in {ActorState.STARTING, ActorState.STOPPING} for each in tree.actors)
 
 
-def _has_silent_agent(wanted: WantedConfiguration, tree: TreeView) -> bool:
+def _has_unreported_new_agent(wanted: WantedConfiguration, tree: TreeView) -> bool:
     """Return whether a new agent has not reported its members yet."""
     reported = {each.agent for each in tree.members}
     return any(each.phase == AgentPhase.WAITING and each.agent in wanted.new_agents - reported for each in tree.agents)
@@ -257,12 +271,12 @@ def describe_timeout(outcome: ChangeOutcome, waited_s: float) -> str:
     headline = (
         f"after {waited_s:g} s {outcome.change.title} is not done, and continues{f' with {step}' if step else ''}:"
     )
-    return format_unreached_goals(outcome.states, headline).removesuffix(":")
+    return format_unreached_goals(outcome.goal_states, headline).removesuffix(":")
 
 
-def _has_progress(states: Sequence[GoalState], progress: GoalProgress) -> bool:
+def _has_goal_with_progress(states: Sequence[GoalState], progress: GoalProgress) -> bool:
     return any(each.progress is progress for each in states)
 
 
-def _mark_failed(outcome: ChangeOutcome, rest: str) -> ChangeOutcome:
+def _mark_outcome_failed(outcome: ChangeOutcome, rest: str) -> ChangeOutcome:
     return replace(outcome, progress=GoalProgress.FAILED, error=f"{outcome.change.title} has failed:{rest}")

@@ -22,7 +22,7 @@ from quaestor_actors.operations.queries.hosts import ask_root
 from quaestor_actors.operations.queries.shutdown_request import request_shutdown
 from quaestor_actors.operations.waiting.goals import find_shutdown_blockers, format_blocker_line
 from quaestor_actors.transport.actor_system import ConnectionRejectedError
-from quaestor_actors.transport.running_clusters import RESTORE_TIMEOUT_S, is_alive
+from quaestor_actors.transport.running_clusters import DIRECTORY_RESTORE_TIMEOUT_S, is_cluster_alive
 
 POLL_INTERVAL_S = 0.25
 ROOT_SILENCE_TIMEOUT_S = 15.0
@@ -32,8 +32,12 @@ If there is a launcher, the launcher replaces a hung root.
 """
 ROOT_REPLACEMENT_TIMEOUT_S = 30.0
 """The seconds to wait for the launcher to replace a hung root actor before the launcher is signalled."""
-KILL_TIMEOUT_S = 10.0
-LAUNCHER_FILES = (runtime_directory.SYSTEM_FILE_NAME, runtime_directory.ADMIN_PID_NAME, "scaled.json")
+EXIT_AFTER_KILL_TIMEOUT_S = 10.0
+LAUNCHER_RUNTIME_FILES = (
+    runtime_directory.ACTOR_SYSTEM_FILE_NAME,
+    runtime_directory.ACTOR_SYSTEM_PID_FILE_NAME,
+    "scaled.json",
+)
 """The files that a launcher removes when its cluster stops."""
 
 WaitCallback = Callable[[str, str], None]
@@ -47,9 +51,9 @@ It is called repeatedly, and may raise an exception to abort.
 class _ShutdownAttempts:
     """The record of what a command has tried so far to make an unresponsive cluster stop."""
 
-    silent_since: float | None = None
+    root_silent_since: float | None = None
     """The time since which the root actor has not answered, or None if it answers."""
-    signals_sent: int = 0
+    launcher_signal_count: int = 0
     """The number of signals that were sent to the launcher."""
     has_killed_root: bool = False
     """Whether the command has killed a root actor that did not answer."""
@@ -79,18 +83,18 @@ class ClusterShutdown:
             OperationError: this user may not stop it.
         """
         may_have_left_members = False
-        while is_alive(self.directory):
+        while is_cluster_alive(self.directory):
             launcher = runtime_directory.find_launcher_pid(self.directory)
             if launcher is None:
                 may_have_left_members = self._stop_orphaned_actors()
             elif (watched := processes.watch_pid(launcher)) is not None:
                 try:
-                    self._stop_with_launcher(watched)
+                    self._stop_cluster_with_live_launcher(watched)
                 finally:
                     processes.forget(watched)
         return may_have_left_members
 
-    def _stop_with_launcher(self, launcher: WatchedProcess) -> None:
+    def _stop_cluster_with_live_launcher(self, launcher: WatchedProcess) -> None:
         """Stop a cluster whose launcher is running, by asking the root actor.
 
         The root tells the launcher. The launcher gets a signal only if no root can be asked.
@@ -100,27 +104,27 @@ class ClusterShutdown:
         """
         is_ending, attempts = False, _ShutdownAttempts()
         while not processes.wait_for_exit(
-            launcher, timeout_s=POLL_INTERVAL_S if is_ending or attempts.silent_since else 0
+            launcher, timeout_s=POLL_INTERVAL_S if is_ending or attempts.root_silent_since else 0
         ):
-            if not is_alive(self.directory):
+            if not is_cluster_alive(self.directory):
                 # Its process may stay for as long as one of its threads waits for a file system.
                 return
             if processes.is_stopped(launcher.process.pid):
                 _send_signal(launcher, signal.SIGCONT)
             try:
                 if is_ending:
-                    tree = self._fetch_tree()
+                    tree = self._fetch_supervision_tree()
                 else:
                     answer = request_shutdown(self.directory, with_members=self.with_members, force=self.force)
                     tree = answer.tree
-                    if not answer.is_understood and (
-                        self.force if _is_root_stopping(tree) else not attempts.signals_sent
+                    if not answer.is_shutdown_accepted and (
+                        self.force if _is_root_stopping(tree) else not attempts.launcher_signal_count
                     ):
                         _send_signal(launcher, signal.SIGTERM)
-                        attempts.signals_sent += 1
+                        attempts.launcher_signal_count += 1
                         processes.wait_for_exit(launcher, timeout_s=POLL_INTERVAL_S)
                     self.on_accepted()
-                attempts.silent_since = None
+                attempts.root_silent_since = None
                 is_ending = _is_root_stopping(tree)
                 self._report_blockers(tree)
             except (NotRunningError, OperationError) as error:
@@ -129,9 +133,11 @@ class ClusterShutdown:
                     self.on_waiting("waiting for the actors to end", "")
                 else:
                     can_ask = isinstance(error, NotRunningError) and not isinstance(error, ConnectionRejectedError)
-                    self._handle_silent_root(launcher, attempts, can_ask=can_ask)
+                    self._handle_unresponsive_root(launcher, attempts, can_ask=can_ask)
 
-    def _handle_silent_root(self, launcher: WatchedProcess, attempts: _ShutdownAttempts, *, can_ask: bool) -> None:
+    def _handle_unresponsive_root(
+        self, launcher: WatchedProcess, attempts: _ShutdownAttempts, *, can_ask: bool
+    ) -> None:
         """Keep waiting for the root actor to answer, and signal the launcher if that takes too long."""
         has_tree = can_ask and runtime_directory.read_system_record(self.directory) is not None
         if (
@@ -145,13 +151,15 @@ class ClusterShutdown:
             attempts.has_killed_root = True
             return
         now = time.monotonic()
-        attempts.silent_since = attempts.silent_since or now
-        timeout_s = ROOT_REPLACEMENT_TIMEOUT_S if has_tree and not attempts.has_killed_root else RESTORE_TIMEOUT_S
-        if attempts.signals_sent < 1 + self.force and now > attempts.silent_since + timeout_s:
+        attempts.root_silent_since = attempts.root_silent_since or now
+        timeout_s = (
+            ROOT_REPLACEMENT_TIMEOUT_S if has_tree and not attempts.has_killed_root else DIRECTORY_RESTORE_TIMEOUT_S
+        )
+        if attempts.launcher_signal_count < 1 + self.force and now > attempts.root_silent_since + timeout_s:
             _send_signal(launcher, signal.SIGTERM)
             self.on_accepted()
-            attempts.signals_sent += 1
-            attempts.silent_since = now
+            attempts.launcher_signal_count += 1
+            attempts.root_silent_since = now
         if has_tree:
             self.on_waiting("the root actor does not answer", "its launcher replaces it soon, --force does so at once")
         else:
@@ -171,16 +179,20 @@ class ClusterShutdown:
                 if root is None:
                     answer = request_shutdown(self.directory, with_members=self.with_members, force=self.force)
                     tree = answer.tree
-                    if not answer.is_understood:
+                    if not answer.is_shutdown_accepted:
                         break
                     self.on_accepted()
                     root = processes.watch_pid(next(each.pid or 0 for each in tree.actors if each.parent is None))
                 else:
-                    tree = self._fetch_tree()
+                    tree = self._fetch_supervision_tree()
                 answered_at = time.monotonic()
                 self._report_blockers(tree)
             except NotRunningError as error:
-                timeout_s = RESTORE_TIMEOUT_S if isinstance(error, ConnectionRejectedError) else ROOT_SILENCE_TIMEOUT_S
+                timeout_s = (
+                    DIRECTORY_RESTORE_TIMEOUT_S
+                    if isinstance(error, ConnectionRejectedError)
+                    else ROOT_SILENCE_TIMEOUT_S
+                )
                 if self.force or time.monotonic() > answered_at + timeout_s:
                     break
                 self.on_waiting(
@@ -191,25 +203,25 @@ class ClusterShutdown:
             processes.forget(root)
         if actors is not None:
             self._kill_actor_system(actors)
-        for name in LAUNCHER_FILES:
+        for name in LAUNCHER_RUNTIME_FILES:
             (self.directory / name).unlink(missing_ok=True)
         return root is None
 
     def _watch_actor_system(self) -> WatchedProcess | None:
         """Start watching the actor system's admin process, whose exit ends all actors, and return it."""
-        admin = runtime_directory.find_running_admin(self.directory) or process_locks.find_lock_holder(
+        admin = runtime_directory.find_running_actor_system(self.directory) or process_locks.find_lock_holder(
             ProcessRole.ACTOR_SYSTEM, self.directory
         )
         return None if admin is None else processes.watch(admin)
 
     def _kill_actor_system(self, actors: WatchedProcess) -> None:
         _send_signal(actors, signal.SIGKILL)
-        has_ended = processes.wait_for_exit(actors, timeout_s=KILL_TIMEOUT_S)
+        has_ended = processes.wait_for_exit(actors, timeout_s=EXIT_AFTER_KILL_TIMEOUT_S)
         processes.forget(actors)
         if not has_ended:
             raise OperationError(f"cannot end the actors of {self.directory.name} (pid {actors.process.pid})")
 
-    def _fetch_tree(self) -> TreeView:
+    def _fetch_supervision_tree(self) -> TreeView:
         return ask_root(self.directory, lambda request_id: StatusRequest(request_id=request_id), StatusReply).tree
 
     def _report_blockers(self, tree: TreeView) -> None:

@@ -23,12 +23,12 @@ from quaestor_actors.core.states import (
 from quaestor_actors.operations.views.next_step import describe_next_step
 from quaestor_actors.operations.views.status import choose_summary_state, sort_members
 from quaestor_actors.operations.views.text import escape_unprintable, format_state
-from quaestor_actors.operations.waiting.goals import Blocker, WantedState
+from quaestor_actors.operations.waiting.goals import WaitBlocker, WantedState
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.view import AgentView, HostView, MemberView, TreeView
 
-_ACCEPTED_STATES = {
+_STATES_SATISFYING_WAIT = {
     WantedState.SERVING: frozenset({MemberState.SERVING, DisplayState.DONE, *JobDisplayState}),
     WantedState.STOPPED: frozenset(
         {MemberState.STOPPED, MemberState.FAILED, DisplayState.DONE, JobDisplayState.IDLE, JobDisplayState.PAUSED}
@@ -38,17 +38,17 @@ _ACCEPTED_STATES = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PollResult:
+class WaitPollResult:
     """The result of one poll of a cluster by `quaestor wait`."""
 
-    blockers: tuple[Blocker, ...]
+    blockers: tuple[WaitBlocker, ...]
     unknown_selectors: tuple[str, ...] = ()
     """The selectors that name no current or future member of the cluster."""
 
 
 def find_wait_blockers(
     hosts: Iterable[HostView], selectors: Sequence[str], outcome: WantedState, *, now: float
-) -> PollResult:
+) -> WaitPollResult:
     """Return the members that have not reached the wanted state, and the hosts that do not answer.
 
     Args:
@@ -61,11 +61,11 @@ def find_wait_blockers(
     names = [host.name for host in hosts]
     parsed_selectors = {text: split_selector(text, names) for text in selectors}
     trees = {host.name: host.tree for host in hosts if host.is_current and host.tree is not None}
-    floating = _list_floating(trees.values())
+    floating = _list_floating_members(trees.values())
     floats = {
         text: some for text, (name, _) in parsed_selectors.items() if (some := select_members([name], floating).members)
     }
-    blockers: list[Blocker] = []
+    blockers: list[WaitBlocker] = []
     unknown = {
         text: None for text, (_, where) in parsed_selectors.items() if text not in floats or where not in {None, *names}
     }
@@ -74,7 +74,7 @@ def find_wait_blockers(
         if selectors and not wanted:
             continue
         if host.is_current and host.tree is not None:
-            found = _find_tree_blockers(host.tree, list(dict.fromkeys(wanted.values())), outcome, now, host.name)
+            found = _find_blockers_on_host(host.tree, list(dict.fromkeys(wanted.values())), outcome, now, host.name)
             blockers += found.blockers
             known = [text for text, name in wanted.items() if name not in found.unknown_selectors]
         else:
@@ -82,11 +82,11 @@ def find_wait_blockers(
             fixed = {
                 text: name
                 for text, name in wanted.items()
-                if text not in floats or _waits_for_silent_host(*parsed_selectors[text], outcome)
+                if text not in floats or _needs_unresponsive_host(*parsed_selectors[text], outcome)
             }
             known = [text for text, name in fixed.items() if _may_have_member(host, name)]
             if known or not selectors:
-                blockers.append(Blocker(name=f"host {host.name}", state=host.state, reason=host.reason))
+                blockers.append(WaitBlocker(name=f"host {host.name}", state=host.state, reason=host.reason))
         for text in known:
             unknown.pop(text, None)
     if outcome is WantedState.SERVING:
@@ -97,22 +97,26 @@ def find_wait_blockers(
             if parsed_selectors[text][1] is None or parsed_selectors[text][0].lower() not in ALL_SELECTORS
         ]
         awaited = [(floats[text], parsed_selectors[text][1]) for text in named] if selectors else [(floating, None)]
-        blockers += [each for members, where in awaited for each in _find_absent(members, where, trees)]
-    return PollResult(blockers=tuple(dict.fromkeys(blockers)), unknown_selectors=tuple(unknown))
+        blockers += [
+            each for members, where in awaited for each in _find_absent_floating_members(members, where, trees)
+        ]
+    return WaitPollResult(blockers=tuple(dict.fromkeys(blockers)), unknown_selectors=tuple(unknown))
 
 
-def _list_floating(trees: Iterable[TreeView]) -> tuple[str, ...]:
+def _list_floating_members(trees: Iterable[TreeView]) -> tuple[str, ...]:
     """Return the floating members that should run on some host."""
     withheld = [(tree, tree.coordination.withheld if tree.coordination else ()) for tree in trees]
     return tuple(dict.fromkeys(name for tree, left_out in withheld for name in tree.floating if name not in left_out))
 
 
-def _waits_for_silent_host(name: str, where: str | None, outcome: WantedState) -> bool:
+def _needs_unresponsive_host(name: str, where: str | None, outcome: WantedState) -> bool:
     """Return whether a selector of floating members has to wait for a host that does not answer."""
     return where is not None or name.lower() in ALL_SELECTORS or outcome is WantedState.STOPPED
 
 
-def _find_absent(floating: Sequence[str], where: str | None, trees: Mapping[str, TreeView]) -> list[Blocker]:
+def _find_absent_floating_members(
+    floating: Sequence[str], where: str | None, trees: Mapping[str, TreeView]
+) -> list[WaitBlocker]:
     """Return a blocker for each floating member that is not on any host yet.
 
     If one host is named, all the members are blockers for as long as that host has none of them.
@@ -125,7 +129,7 @@ def _find_absent(floating: Sequence[str], where: str | None, trees: Mapping[str,
         each.member: each.host for tree in trees.values() if tree.coordination for each in tree.coordination.places
     }
     return [
-        Blocker(
+        WaitBlocker(
             name=qualify_with_host(name, where or ""),
             state=DisplayState.UNKNOWN.value,
             reason=f"it is assigned to {places[name]}" if name in places else "it is assigned to no host yet",
@@ -134,9 +138,9 @@ def _find_absent(floating: Sequence[str], where: str | None, trees: Mapping[str,
     ]
 
 
-def _find_tree_blockers(
+def _find_blockers_on_host(
     tree: TreeView, selectors: Sequence[str], outcome: WantedState, now: float, host: str
-) -> PollResult:
+) -> WaitPollResult:
     agents = {agent.agent: agent for agent in tree.agents}
     ordered = sort_members(tree)
     # Some agents may not have reported their members yet, so only the tree knows all that `all` means.
@@ -146,7 +150,7 @@ def _find_tree_blockers(
     blockers = [
         _build_blocker(member, agents.get(member.agent), now, host)
         for member in ordered
-        if member.member in chosen.members and choose_summary_state(member) not in _ACCEPTED_STATES[outcome]
+        if member.member in chosen.members and choose_summary_state(member) not in _STATES_SATISFYING_WAIT[outcome]
     ]
     # An agent reports its members some moments after itself, all at once.
     empty = agents.keys() - {member.agent for member in ordered}
@@ -158,23 +162,25 @@ def _find_tree_blockers(
     agent_of = {each: MemberName.parse(each).agent or each for each in chosen.unknown_selectors}
     early = {each: agents[name] for each, name in agent_of.items() if name in silent}
     blockers += [
-        Blocker(
-            name=qualify_with_host(each, host), state=DisplayState.UNKNOWN.value, reason=_explain_absence(early[each])
+        WaitBlocker(
+            name=qualify_with_host(each, host),
+            state=DisplayState.UNKNOWN.value,
+            reason=_explain_missing_member(early[each]),
         )
         for each in early
     ]
     missing = {each for each in chosen.unknown_selectors if each not in early and each.removesuffix("/*") not in empty}
     unknown = tuple(text for text, names in meant.items() if names and missing.issuperset(names))
-    return PollResult(blockers=tuple(blockers), unknown_selectors=unknown)
+    return WaitPollResult(blockers=tuple(blockers), unknown_selectors=unknown)
 
 
-def _explain_absence(agent: AgentView) -> str:
+def _explain_missing_member(agent: AgentView) -> str:
     return "a change adds it, and has not started it" if agent.affected else "its supervisor has not reported yet"
 
 
-def _build_blocker(member: MemberView, agent: AgentView | None, now: float, host: str) -> Blocker:
+def _build_blocker(member: MemberView, agent: AgentView | None, now: float, host: str) -> WaitBlocker:
     next_step = "" if agent is None else describe_next_step(member, agent, now, host=host)
-    return Blocker(
+    return WaitBlocker(
         name=qualify_with_host(member.member, host), state=member.state, reason=member.reason, next_step=next_step
     )
 
@@ -186,7 +192,7 @@ def _may_have_member(host: HostView, name: str) -> bool:
     return bool(select_members([name], [member.member for member in host.tree.members]).members)
 
 
-def format_timeout_report(blockers: Sequence[Blocker], outcome: WantedState, timeout_s: float) -> str:
+def format_timeout_report(blockers: Sequence[WaitBlocker], outcome: WantedState, timeout_s: float) -> str:
     """Return the timeout message, which lists each member that missed the wanted state and the reason."""
     have = "do not serve" if outcome is WantedState.SERVING else "have not stopped"
     lines = [f"quaestor: after {timeout_s:g} s these {have}:"]

@@ -19,7 +19,7 @@ from starlette.routing import Mount, Route
 from starlette.types import Receive, Scope, Send
 
 from quaestor_actors.actors.messages.api import StartApi
-from quaestor_actors.core.access.api_access import ApiToken, Permission
+from quaestor_actors.core.access.api_access import ApiPermission, ApiToken
 from quaestor_actors.core.hosts.near_names import find_nearest_name
 from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError, QuaestorError
 from quaestor_actors.operations.remarks import collect_remarks
@@ -76,11 +76,11 @@ async def _handle_request(
     Every document, error and stream of an operation passes `filter_response` here.
     """
     token = authenticate_request(request, tokens())
-    if operation.permission is Permission.OPERATE and token.permission is not Permission.OPERATE:
+    if operation.permission is ApiPermission.OPERATE and token.permission is not ApiPermission.OPERATE:
         raise HTTPException(403, f"the token {token.name} is only for reading")
-    raw_values = await _read_raw_values(request)
+    raw_values = await _read_raw_parameters(request)
     selectors = _pop_selectors(operation, raw_values)
-    agents = [str(each) for each in raw_values.get("agent", [])] if operation.names_agent else []
+    agents = [str(each) for each in raw_values.get("agent", [])] if operation.has_agent_parameter else []
     check_token_rights(operation, token, [*selectors, *agents], start.hosts)
     api_request = ApiRequest(
         directory=start.directory,
@@ -95,7 +95,9 @@ async def _handle_request(
     try:
         found = await _perform_operation(operation, api_request)
         permitted = (
-            found if operation.is_cluster_independent else await filter_response(api_request, operation.schema, found)
+            found
+            if operation.is_cluster_independent
+            else await filter_response(api_request, operation.schema_name, found)
         )
         return await send_stream(api_request, permitted) if isinstance(permitted, StreamResult) else permitted
     except (HTTPException, QuaestorError) as error:
@@ -103,7 +105,7 @@ async def _handle_request(
 
 
 async def _perform_operation(operation: ApiOperation, api_request: ApiRequest) -> Response | StreamResult:
-    if api_request.token.agents and operation.permission is Permission.OPERATE and operation.has_selectors:
+    if api_request.token.agents and operation.permission is ApiPermission.OPERATE and operation.accepts_selectors:
         api_request = replace(api_request, selectors=await run_in_threadpool(resolve_running_selectors, api_request))
     with collect_remarks() as remarks:
         handler = operation.handler
@@ -114,15 +116,15 @@ async def _perform_operation(operation: ApiOperation, api_request: ApiRequest) -
 
 def _pop_selectors(operation: ApiOperation, raw_values: dict[str, list[Json]]) -> tuple[str, ...]:
     """Remove the parameter `select` from a request's parameters, and return its selectors."""
-    named = _parse_values("select", parse_text, raw_values.pop("select", []))
-    if named and not operation.has_selectors:
+    named = _parse_parameter_values("select", parse_text, raw_values.pop("select", []))
+    if named and not operation.accepts_selectors:
         raise HTTPException(400, "this request is not about members: leave out select")
     if operation.needs_selectors and not named:
         raise HTTPException(400, 'select is missing: name members or agents, or "all"')
     return tuple(named)
 
 
-async def _read_raw_values(request: Request) -> dict[str, list[Json]]:
+async def _read_raw_parameters(request: Request) -> dict[str, list[Json]]:
     """Return the unparsed parameters from a request's query string and JSON body, by name."""
     raw_values: dict[str, list[Json]] = {}
     for name, value in request.query_params.multi_items():
@@ -144,7 +146,7 @@ def _parse_parameters(operation: ApiOperation, raw_values: Mapping[str, Sequence
     """Parse the parameters of a request, and reject invalid values and unknown names."""
     known = {each.name: each for each in operation.parameters}
     if unknown := [name for name in raw_values if name not in known]:
-        names = [*(["select"] if operation.has_selectors else []), *known]
+        names = [*(["select"] if operation.accepts_selectors else []), *known]
         there = f"there are {', '.join(names)}" if names else "there is none"
         raise HTTPException(400, f"unknown parameter {unknown[0]!r}; {there}")
     values: dict[str, object] = {}
@@ -154,12 +156,12 @@ def _parse_parameters(operation: ApiOperation, raw_values: Mapping[str, Sequence
             raise HTTPException(400, f"{name} is missing: {parameter.description}")
         if len(found) > 1 and not parameter.is_list:
             raise HTTPException(400, f"{name} was given {len(found)} times")
-        read = _parse_values(name, parameter.parse, found)
+        read = _parse_parameter_values(name, parameter.parse, found)
         values[name] = tuple(read) if parameter.is_list else read[0] if read else parameter.default
     return cast("ParameterValues", values)
 
 
-def _parse_values(name: str, read: Callable[[Json], T], values: Sequence[Json]) -> list[T]:
+def _parse_parameter_values(name: str, read: Callable[[Json], T], values: Sequence[Json]) -> list[T]:
     try:
         return [read(each) for each in values]
     except ValueError as error:
@@ -183,15 +185,15 @@ async def _handle_http_error(_request: Request, error: Exception) -> Response:
 
 def _build_error_response(error: Exception) -> Response:
     if isinstance(error, HTTPException):
-        return _build_message_response(error.detail, error.status_code, error.headers)
+        return _build_error_message_response(error.detail, error.status_code, error.headers)
     # Programs such as curl repeat a request after most codes above 499. A second restart would restart again.
     status = (
         409 if isinstance(error, ConflictError | ConfigError) else 503 if isinstance(error, NotRunningError) else 500
     )
-    return _build_message_response(str(error), status)
+    return _build_error_message_response(str(error), status)
 
 
-def _build_message_response(message: str, status: int, headers: Mapping[str, str] | None = None) -> Response:
+def _build_error_message_response(message: str, status: int, headers: Mapping[str, str] | None = None) -> Response:
     document: ErrorDocument = {"error": message}
     return build_json_response(document, status, headers)
 
@@ -204,4 +206,4 @@ async def _handle_client_disconnect(_request: Request, _error: Exception) -> Res
 async def _handle_unexpected_error(_request: Request, error: Exception) -> Response:
     # Starlette raises the error again, so that the log has its traceback.
     what = f"this is a bug in quaestor: {type(error).__name__}"
-    return _build_message_response(f"{what}; system.log in the cluster's log directory has the details", 500)
+    return _build_error_message_response(f"{what}; system.log in the cluster's log directory has the details", 500)

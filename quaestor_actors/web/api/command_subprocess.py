@@ -21,7 +21,7 @@ from quaestor_actors.util import running_code
 if TYPE_CHECKING:
     from quaestor_actors.util.json_types import JsonObject
 
-TIMEOUT_S = 30.0
+COMMAND_TIMEOUT_S = 30.0
 _ERRORS_BY_EXIT_CODE: dict[int, type[QuaestorError]] = {
     ExitCode.NOT_RUNNING: NotRunningError,
     ExitCode.CONFLICT: ConflictError,
@@ -48,11 +48,13 @@ def run_json_command(directory: Path, *arguments: str) -> JsonObject:
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
-            timeout=TIMEOUT_S,
+            timeout=COMMAND_TIMEOUT_S,
             check=False,
         )
     except subprocess.TimeoutExpired as error:
-        raise OperationError(f"`quaestor {' '.join(arguments)}` has taken longer than {TIMEOUT_S:g} s") from error
+        raise OperationError(
+            f"`quaestor {' '.join(arguments)}` has taken longer than {COMMAND_TIMEOUT_S:g} s"
+        ) from error
     message = result.stderr.removeprefix("quaestor: ").strip()
     if result.returncode != ExitCode.OK:
         raise _ERRORS_BY_EXIT_CODE.get(result.returncode, OperationError)(message)

@@ -16,23 +16,27 @@ from pathlib import Path
 from starlette.concurrency import run_in_threadpool
 
 from quaestor_actors.actors.messages.records import OutputReply
-from quaestor_actors.adapters.output.changed_files import ChangedFiles, FileChangeDispatcher
+from quaestor_actors.adapters.output.changed_files import FileChangeDispatcher, FileChangeSubscription
 from quaestor_actors.adapters.output.member_output import OutputPosition
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.periods import Period
-from quaestor_actors.operations.queries.events_of_hosts import MAX_EVENT_DELAY_S, ClusterEventReader
+from quaestor_actors.operations.queries.events_of_hosts import MAX_EVENT_DELAY_S, AllHostsEventReader
 from quaestor_actors.operations.queries.output_of_hosts import fetch_output_after
-from quaestor_actors.operations.queries.records import HOSTS_POLL_INTERVAL_S, open_host_records, require_log_directory
+from quaestor_actors.operations.queries.records import (
+    MULTI_HOST_POLL_INTERVAL_S,
+    open_host_records,
+    require_log_directory,
+)
 from quaestor_actors.operations.views.events import HostEvent
 from quaestor_actors.util import bounded
 from quaestor_actors.web.api.received_events import ReceivedEvents
 
-MAX_KEPT_BATCHES = 200
+MAX_BUFFERED_EVENT_BATCHES = 200
 """The number of event batches kept in memory for slow clients.
 
 A client that needs older batches reads them from the files.
 """
-MIN_READ_INTERVAL_S = 0.05
+MIN_FILE_READ_INTERVAL_S = 0.05
 """The minimum seconds between two reads of event files that change constantly."""
 
 
@@ -45,9 +49,9 @@ class EventBatch:
     """For each host, the time before which all events have arrived."""
 
 
-def open_cluster_events(directory: Path, selectors: Sequence[str]) -> ClusterEventReader:
+def open_cluster_events(directory: Path, selectors: Sequence[str]) -> AllHostsEventReader:
     """Open a reader for the events of the running cluster with the given runtime directory."""
-    return ClusterEventReader(require_log_directory(directory), open_host_records(directory), selectors)
+    return AllHostsEventReader(require_log_directory(directory), open_host_records(directory), selectors)
 
 
 class EventFeed:
@@ -60,7 +64,7 @@ class EventFeed:
         self._client_count = 0
         self._start_lock = asyncio.Lock()
         self._tasks: list[asyncio.Task[None]] = []
-        self._batches: deque[EventBatch] = deque(maxlen=MAX_KEPT_BATCHES)
+        self._batches: deque[EventBatch] = deque(maxlen=MAX_BUFFERED_EVENT_BATCHES)
         self._batch_added = asyncio.Event()
         self.next_batch_number = 0
         """The sequence number that the next batch of events will get."""
@@ -74,12 +78,12 @@ class EventFeed:
         try:
             async with self._start_lock:
                 if not self._tasks:
-                    await self._start_following()
+                    await self._start_reading_events()
             yield
         finally:
             self._client_count -= 1
             if not self._client_count:
-                self._stop_following()
+                self._stop_reading_events()
 
     async def wait_for_batches(self, number: int, timeout_s: float) -> list[EventBatch] | None:
         """Wait for and return the event batches starting at the given sequence number.
@@ -101,52 +105,54 @@ class EventFeed:
         first = self.next_batch_number - len(self._batches)
         return None if number < first else list(self._batches)[number - first :]
 
-    async def _start_following(self) -> None:
+    async def _start_reading_events(self) -> None:
         source = await run_in_threadpool(open_cluster_events, self._directory, ())
-        recent = await run_in_threadpool(source.read_newest, Period(since=time.time() - MAX_EVENT_DELAY_S), None)
-        self.received_events = ReceivedEvents(source.compute_complete_until())
-        self.received_events.add_new(recent)
-        self._tasks = [asyncio.create_task(self._follow_local_events(source))]
+        recent = await run_in_threadpool(source.read_newest_events, Period(since=time.time() - MAX_EVENT_DELAY_S), None)
+        self.received_events = ReceivedEvents(source.compute_watermarks_by_host())
+        self.received_events.record_and_return_new(recent)
+        self._tasks = [asyncio.create_task(self._watch_local_events(source))]
         if source.has_other_hosts:
-            self._tasks.append(asyncio.create_task(self._follow_remote_events(source)))
+            self._tasks.append(asyncio.create_task(self._poll_remote_events(source)))
         for task in self._tasks:
             task.add_done_callback(lambda _: self._wake_clients())
 
-    def _stop_following(self) -> None:
+    def _stop_reading_events(self) -> None:
         for task in self._tasks:
             task.cancel()
         self._tasks = []
         self._batches.clear()
 
-    async def _follow_local_events(self, source: ClusterEventReader) -> None:
+    async def _watch_local_events(self, source: AllHostsEventReader) -> None:
         logs = await run_in_threadpool(require_log_directory, self._directory)
 
-        def read(changed: set[Path]) -> tuple[Sequence[HostEvent], Iterable[Path]]:
-            return source.read_new_local(changed), source.list_watched_paths() if any(
+        def read_changed_event_files(changed: set[Path]) -> tuple[Sequence[HostEvent], Iterable[Path]]:
+            return source.read_new_local_events(changed), source.list_watched_paths() if any(
                 path.is_dir() for path in changed
             ) else ()
 
-        files = ChangedFiles(self._file_changes, bounded.read_with_timeout(logs, source.list_watched_paths))
+        files = FileChangeSubscription(self._file_changes, bounded.read_with_timeout(logs, source.list_watched_paths))
         try:
             while True:
-                events, rings = bounded.write_with_timeout(logs, read, await files.wait_for_changes())
+                events, rings = bounded.write_with_timeout(
+                    logs, read_changed_event_files, await files.wait_for_changes()
+                )
                 self._add_batch(events, source)
                 for path in rings:
                     files.add(path)
-                await asyncio.sleep(MIN_READ_INTERVAL_S)
+                await asyncio.sleep(MIN_FILE_READ_INTERVAL_S)
         finally:
             files.close()
 
-    async def _follow_remote_events(self, source: ClusterEventReader) -> None:
+    async def _poll_remote_events(self, source: AllHostsEventReader) -> None:
         while True:
-            await asyncio.sleep(HOSTS_POLL_INTERVAL_S)
-            self._add_batch(await run_in_threadpool(source.fetch_new_remote), source)
+            await asyncio.sleep(MULTI_HOST_POLL_INTERVAL_S)
+            self._add_batch(await run_in_threadpool(source.fetch_new_remote_events), source)
 
-    def _add_batch(self, events: Sequence[HostEvent], source: ClusterEventReader) -> None:
+    def _add_batch(self, events: Sequence[HostEvent], source: AllHostsEventReader) -> None:
         if events:
-            batch = EventBatch(events=events, complete_until=source.compute_complete_until())
-            self.received_events.add_new(events)
-            self.received_events.forget_before(batch.complete_until)
+            batch = EventBatch(events=events, complete_until=source.compute_watermarks_by_host())
+            self.received_events.record_and_return_new(events)
+            self.received_events.forget_events_before(batch.complete_until)
             self._batches.append(batch)
             self.next_batch_number += 1
             self._wake_clients()
@@ -182,12 +188,12 @@ class RemoteOutputPoller:
         return await answer
 
     async def _poll_after_delay(self) -> None:
-        await asyncio.sleep(HOSTS_POLL_INTERVAL_S)
+        await asyncio.sleep(MULTI_HOST_POLL_INTERVAL_S)
         waiting, self._waiting_requests, self._poll_task = self._waiting_requests, [], None
         while waiting:
             # Clients that follow the same member have the same position, but for the first moments.
             merged: dict[str, dict[str, OutputPosition]] = {}
-            served = [answer for positions, answer in waiting if _merge_positions(merged, positions)]
+            served = [answer for positions, answer in waiting if _try_merge_output_positions(merged, positions)]
             waiting = [each for each in waiting if each[1] not in served]
             replies = await run_in_threadpool(self._request_output, merged)
             for answer in served:
@@ -201,7 +207,7 @@ class RemoteOutputPoller:
         return {}
 
 
-def _merge_positions(merged: dict[str, dict[str, OutputPosition]], positions: OutputPositions) -> bool:
+def _try_merge_output_positions(merged: dict[str, dict[str, OutputPosition]], positions: OutputPositions) -> bool:
     """Add `positions` to `merged` unless they conflict for some member, and return whether they were added."""
     for host, members in positions.items():
         there = merged.get(host, {})

@@ -15,7 +15,7 @@ from quaestor_actors.web.api.responses import build_json_response
 
 MAX_BODY_BYTES = 65_536
 """The maximum size of a request body. Bodies contain only member names and a few numbers."""
-_OWN_FETCH_SITES = frozenset({"same-origin", "none"})
+_ALLOWED_SEC_FETCH_SITES = frozenset({"same-origin", "none"})
 
 
 class RequestGuard:
@@ -34,20 +34,20 @@ class RequestGuard:
         if scope["type"] != "http":
             return
         headers = Headers(scope=scope)
-        refusal = self._find_refusal(headers, is_page=(scope["method"], scope["path"]) == ("GET", "/"))
+        refusal = self._find_rejection_reason(headers, is_page=(scope["method"], scope["path"]) == ("GET", "/"))
         if refusal is not None:
             status, why = refusal
             await build_json_response({"error": why}, status)(scope, receive, send)
             return
         await self._app(scope, _limit_body_size(receive), send)
 
-    def _find_refusal(self, headers: Headers, *, is_page: bool) -> tuple[int, str] | None:
+    def _find_rejection_reason(self, headers: Headers, *, is_page: bool) -> tuple[int, str] | None:
         host = headers.get("host", "")
-        if not self._is_own_host(host):
+        if not self._is_allowed_host_header(host):
             # A foreign page may have pointed its own name at this server.
             return 421, f"{host!r} is no name of this server; set it in hostNames of api"
         origin = headers.get("origin")
-        is_own = headers.get("sec-fetch-site", "none") in _OWN_FETCH_SITES and origin in {
+        is_own = headers.get("sec-fetch-site", "none") in _ALLOWED_SEC_FETCH_SITES and origin in {
             None,
             f"http://{host}",
             f"https://{host}",
@@ -60,7 +60,7 @@ class RequestGuard:
             return 413, f"the body is larger than {MAX_BODY_BYTES} bytes"
         return None
 
-    def _is_own_host(self, host: str) -> bool:
+    def _is_allowed_host_header(self, host: str) -> bool:
         name = host.rpartition(":")[0] if host.rpartition(":")[2].isdecimal() else host
         if name.lower() in self._host_names:
             return True

@@ -31,10 +31,10 @@ class OutputMasker:
         """
         self._directory = directory
         self._max_line_bytes = max_line_bytes
-        self._is_following = is_following
+        self._is_streaming = is_following
         self._members_at_line_start: set[str] = set()
 
-    def apply(self, found: Iterable[OutputLines]) -> Iterator[OutputLines]:
+    def mask_secrets_in_lines(self, found: Iterable[OutputLines]) -> Iterator[OutputLines]:
         """Yield the lines with the currently stored secrets masked."""
         secrets = kept_secrets.read_secret_values(self._directory)
         if not secrets:
@@ -47,7 +47,7 @@ class OutputMasker:
                 masker,
                 lines.texts,
                 may_be_cut_at_start=lines.member not in self._members_at_line_start,
-                may_be_cut_at_end=is_part or not self._is_following,
+                may_be_cut_at_end=is_part or not self._is_streaming,
             )
             if is_part:
                 self._members_at_line_start.discard(lines.member)

@@ -12,12 +12,12 @@ from starlette.responses import Response
 from quaestor_actors.util import running_code
 from quaestor_actors.web.api.operations import JSON_MEDIA_TYPE, ApiOperation, ApiRequest
 
-DOCUMENT_PATH = Path(__file__).with_name("openapi.json")
+OPENAPI_DOCUMENT_PATH = Path(__file__).with_name("openapi.json")
 
 
 def handle_openapi(_api_request: ApiRequest) -> Response:
     """Return the OpenAPI document."""
-    return Response(running_code.read_files("web/api")[DOCUMENT_PATH.name], media_type=JSON_MEDIA_TYPE)
+    return Response(running_code.read_files("web/api")[OPENAPI_DOCUMENT_PATH.name], media_type=JSON_MEDIA_TYPE)
 
 
 OPERATIONS = (

@@ -12,10 +12,10 @@ import json
 from collections.abc import Iterable
 from pathlib import Path
 
-from quaestor_actors.core.access.api_access import Permission
+from quaestor_actors.core.access.api_access import ApiPermission
 from quaestor_actors.util.json_types import Json, JsonObject
 from quaestor_actors.web.api.app import OPERATIONS
-from quaestor_actors.web.api.openapi import DOCUMENT_PATH
+from quaestor_actors.web.api.openapi import OPENAPI_DOCUMENT_PATH
 from quaestor_actors.web.api.operations import JSON_MEDIA_TYPE, ApiOperation, ApiParameter
 
 _SELECT_PARAMETER = ApiParameter(
@@ -57,12 +57,14 @@ _REMARKS_SCHEMA: JsonObject = {
 }
 
 
-def _build_document(schema_directory: Path) -> JsonObject:
+def _build_openapi_document(schema_directory: Path) -> JsonObject:
     paths: dict[str, dict[str, Json]] = {}
     for each in OPERATIONS:
         paths.setdefault(each.path, {})[each.method.lower()] = _describe_operation(each)
     schemas = {
-        each.schema: _read_schema(schema_directory / f"{each.schema}.json") for each in OPERATIONS if each.schema
+        each.schema_name: _read_schema(schema_directory / f"{each.schema_name}.json")
+        for each in OPERATIONS
+        if each.schema_name
     }
     return {
         "openapi": "3.1.0",
@@ -78,7 +80,7 @@ def _build_document(schema_directory: Path) -> JsonObject:
                 "token": {"type": "http", "scheme": "bearer", "description": "`quaestor api --token` prints one."}
             },
             "responses": {
-                code: {"description": text, "content": {JSON_MEDIA_TYPE: {"schema": _build_reference("error")}}}
+                code: {"description": text, "content": {JSON_MEDIA_TYPE: {"schema": _build_schema_reference("error")}}}
                 for code, text in _ERROR_DESCRIPTIONS.items()
             },
             "schemas": {"error": _ERROR_SCHEMA, "remarks": _REMARKS_SCHEMA, **dict(sorted(schemas.items()))},
@@ -87,70 +89,70 @@ def _build_document(schema_directory: Path) -> JsonObject:
 
 
 def _describe_operation(operation: ApiOperation) -> JsonObject:
-    parameters = [*([_SELECT_PARAMETER] if operation.has_selectors else []), *operation.parameters]
-    required = [each.name for each in parameters if _is_required(each, operation)]
+    parameters = [*([_SELECT_PARAMETER] if operation.accepts_selectors else []), *operation.parameters]
+    required = [each.name for each in parameters if _is_parameter_required(each, operation)]
     return {
         "operationId": operation.path.removeprefix("/v1/").removesuffix(".json").replace("/", "-"),
         "summary": operation.summary,
         "description": f"Needs a token for {operation.permission.value}.",
-        "tags": ["change" if operation.permission is Permission.OPERATE else "read"],
+        "tags": ["change" if operation.permission is ApiPermission.OPERATE else "read"],
         **(
-            _describe_body(parameters, required)
+            _describe_request_body(parameters, required)
             if operation.method == "POST"
-            else _describe_query(parameters, required)
+            else _describe_query_parameters(parameters, required)
         ),
         "responses": {
             **{code: {"$ref": f"#/components/responses/{code}"} for code in _ERROR_DESCRIPTIONS},
             **{
-                str(code): {"description": meaning, **_describe_content(operation)}
-                for code, meaning in operation.statuses
+                str(code): {"description": meaning, **_describe_response_content(operation)}
+                for code, meaning in operation.success_statuses
             },
         },
     }
 
 
-def _is_required(parameter: ApiParameter, operation: ApiOperation) -> bool:
+def _is_parameter_required(parameter: ApiParameter, operation: ApiOperation) -> bool:
     return parameter.is_required or (parameter is _SELECT_PARAMETER and operation.needs_selectors)
 
 
-def _describe_query(parameters: Iterable[ApiParameter], required: list[str]) -> JsonObject:
+def _describe_query_parameters(parameters: Iterable[ApiParameter], required: list[str]) -> JsonObject:
     found: list[JsonObject] = [
         {
             "name": each.name,
             "in": "query",
             "description": each.description,
             "required": each.name in required,
-            "schema": _describe_value(each),
+            "schema": _build_parameter_schema(each),
         }
         for each in parameters
     ]
     return {"parameters": found} if found else {}
 
 
-def _describe_body(parameters: Iterable[ApiParameter], required: list[str]) -> JsonObject:
-    fields = {each.name: {**_describe_value(each), "description": each.description} for each in parameters}
+def _describe_request_body(parameters: Iterable[ApiParameter], required: list[str]) -> JsonObject:
+    fields = {each.name: {**_build_parameter_schema(each), "description": each.description} for each in parameters}
     schema: JsonObject = {"type": "object", "properties": fields, "required": required, "additionalProperties": False}
     return {"requestBody": {"required": bool(required), "content": {JSON_MEDIA_TYPE: {"schema": schema}}}}
 
 
-def _describe_value(parameter: ApiParameter) -> JsonObject:
+def _build_parameter_schema(parameter: ApiParameter) -> JsonObject:
     one = dict(parameter.schema)
     schema: JsonObject = {"type": "array", "items": one, "minItems": 1} if parameter.is_list else one
     return schema if parameter.default in {None, "", ()} else {**schema, "default": parameter.default}
 
 
-def _describe_content(operation: ApiOperation) -> JsonObject:
-    if not operation.schema:
+def _describe_response_content(operation: ApiOperation) -> JsonObject:
+    if not operation.schema_name:
         return {"content": {JSON_MEDIA_TYPE: {"schema": {"type": "object"}}}}
-    schema = _build_reference(operation.schema)
-    whole = {"allOf": [schema, _build_reference("remarks")]}
+    schema = _build_schema_reference(operation.schema_name)
+    whole = {"allOf": [schema, _build_schema_reference("remarks")]}
     lines: JsonObject = {"type": "string", "description": "Each line is a document.", "contentSchema": schema}
     return {
         "content": {each: {"schema": whole if each == JSON_MEDIA_TYPE else lines} for each in operation.media_types}
     }
 
 
-def _build_reference(schema: str) -> dict[str, str]:
+def _build_schema_reference(schema: str) -> dict[str, str]:
     return {"$ref": f"#/components/schemas/{schema}"}
 
 
@@ -164,14 +166,14 @@ def _read_schema(path: Path) -> JsonObject:
 
 def render_openapi_document(schema_directory: Path) -> str:
     """Return the text of openapi.json, given the directory with the schemas of the documents."""
-    return json.dumps(_build_document(schema_directory), indent=1) + "\n"
+    return json.dumps(_build_openapi_document(schema_directory), indent=1) + "\n"
 
 
 def main() -> None:
     """Write openapi.json into the package."""
-    parser = argparse.ArgumentParser(description=f"Write {DOCUMENT_PATH}.")
+    parser = argparse.ArgumentParser(description=f"Write {OPENAPI_DOCUMENT_PATH}.")
     parser.add_argument("schemas", type=Path, help="the directory docs/schemas of the repository")
-    DOCUMENT_PATH.write_text(render_openapi_document(parser.parse_args().schemas), encoding="utf-8")
+    OPENAPI_DOCUMENT_PATH.write_text(render_openapi_document(parser.parse_args().schemas), encoding="utf-8")
 
 
 if __name__ == "__main__":

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeAlias, TypedDict
 
-from quaestor_actors.core.access.api_access import ApiToken, Permission
+from quaestor_actors.core.access.api_access import ApiPermission, ApiToken
 
 if TYPE_CHECKING:
     from starlette.responses import Response
@@ -92,7 +92,7 @@ class ApiRequest:
 
 
 @dataclass(frozen=True, slots=True)
-class ResumePoint:
+class StreamResumePoint:
     """A marker that ends a streamed message and holds the id from which a client can resume.
 
     A client that reconnects with this text gets what follows.
@@ -101,7 +101,7 @@ class ResumePoint:
     text: str
 
 
-StreamChunk = str | ResumePoint
+StreamChunk = str | StreamResumePoint
 """One item of a streamed response: JSON lines, or the marker that ends their message.
 
 An empty string means that there is nothing new.
@@ -131,15 +131,15 @@ class ApiOperation:
 
     A plain function runs on a thread of its own, so it may block; a coroutine function runs on the server's loop.
     """
-    permission: Permission = Permission.READ
-    has_selectors: bool = False
+    permission: ApiPermission = ApiPermission.READ
+    accepts_selectors: bool = False
     """Whether the operation is about members or agents, which the client names with `select`."""
     needs_selectors: bool = False
     """Whether the client must send `select`, so that an empty request does not stop everything."""
-    names_agent: bool = False
+    has_agent_parameter: bool = False
     """Whether the operation has a parameter `agent` that names the one agent it acts on."""
     parameters: Sequence[ApiParameter] = ()
-    schema: str = ""
+    schema_name: str = ""
     """The name of the response's JSON schema in docs/schemas, without the file extension.
 
     A limited token may use the operation only if `core.access.limited_answers` has a rule for that schema.
@@ -149,7 +149,7 @@ class ApiOperation:
 
     All but JSON are streams, and the schema describes each of their lines.
     """
-    statuses: Sequence[tuple[int, str]] = ((200, "The document."),)
+    success_statuses: Sequence[tuple[int, str]] = ((200, "The document."),)
     """The HTTP status codes of the operation's regular responses, each with its description.
 
     The status codes of errors are the same for all operations.

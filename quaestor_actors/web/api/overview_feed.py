@@ -16,21 +16,21 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from quaestor_actors.operations.queries.hosts import read_own_host_name
-from quaestor_actors.web.observations import HostFollower
+from quaestor_actors.web.observations import HostUpdatePoller
 from quaestor_actors.web.overview import (
     HostOverview,
     build_host_overview,
     build_overview,
     diff_overviews,
-    has_same_state,
+    has_same_host_status,
 )
 
 if TYPE_CHECKING:
-    from quaestor_actors.web.documents import OverviewHeaderFields, OverviewParts
+    from quaestor_actors.web.documents import OverviewHeaderFields, OverviewSections
 
-MIN_REQUEST_INTERVAL_S = 0.03
+MIN_HOST_REQUEST_INTERVAL_S = 0.03
 """The minimum seconds between two update requests to a host. Changes within that time are batched."""
-LINGER_S = 15.0
+IDLE_FEED_TIMEOUT_S = 15.0
 """The seconds that the overview feed keeps running after its last client has left.
 
 A page that is hidden or reloaded soon asks again.
@@ -42,15 +42,15 @@ _snapshot_numbers = count()
 class OverviewSnapshot:
     """An immutable snapshot of the cluster overview, which caches its JSON diffs for all clients."""
 
-    def __init__(self, document: OverviewParts) -> None:
+    def __init__(self, document: OverviewSections) -> None:
         """Wrap an overview document, which must not be changed afterwards."""
         self.document = document
-        self._number = next(_snapshot_numbers)
+        self._sequence_number = next(_snapshot_numbers)
         self._encoded_diffs: dict[int, str] = {}
 
     def encode_diff_since(self, before: OverviewSnapshot, head: OverviewHeaderFields) -> str:
         """Return a JSON object with the fields of `head` and the changes since an earlier snapshot."""
-        number = before._number
+        number = before._sequence_number
         if number not in self._encoded_diffs:
             found = {**head, **diff_overviews(before.document, self.document)}
             self._encoded_diffs[number] = json.dumps(found, separators=(",", ":"))
@@ -73,8 +73,8 @@ class OverviewFeed:
         self._client_count = 0
         self._stop_event: threading.Event | None = None
         """The event that stops the polling threads, or None if no threads are running."""
-        self._linger_timer: asyncio.TimerHandle | None = None
-        self._parts_by_host: dict[str, HostOverview] = {}
+        self._idle_stop_timer: asyncio.TimerHandle | None = None
+        self._overview_by_host: dict[str, HostOverview] = {}
         self._snapshot: OverviewSnapshot | None = None
         self._snapshot_changed = asyncio.Event()
 
@@ -85,17 +85,19 @@ class OverviewFeed:
         Raises:
             NotRunningError: the cluster has stopped.
         """
-        if self._linger_timer is not None:
-            self._linger_timer.cancel()
+        if self._idle_stop_timer is not None:
+            self._idle_stop_timer.cancel()
         if self._stop_event is None:
-            self._start_following()
+            self._start_host_threads()
         self._client_count += 1
         try:
             yield
         finally:
             self._client_count -= 1
             if not self._client_count:
-                self._linger_timer = asyncio.get_running_loop().call_later(LINGER_S, self._stop_following)
+                self._idle_stop_timer = asyncio.get_running_loop().call_later(
+                    IDLE_FEED_TIMEOUT_S, self._stop_host_threads
+                )
 
     async def wait_for_next_snapshot(self, previous: OverviewSnapshot | None) -> OverviewSnapshot:
         """Wait for and return a snapshot that is newer than `previous`.
@@ -106,40 +108,42 @@ class OverviewFeed:
             await self._snapshot_changed.wait()
         return self._snapshot
 
-    def _start_following(self) -> None:
+    def _start_host_threads(self) -> None:
         self._own_host, loop = read_own_host_name(self._directory), asyncio.get_running_loop()
         self._stop_event = threading.Event()
         for name in self._hosts:
-            follower = HostFollower(self._directory, name, is_own=name == self._own_host)
-            threading.Thread(target=self._follow_host, args=(follower, loop, self._stop_event), daemon=True).start()
+            follower = HostUpdatePoller(self._directory, name, is_own=name == self._own_host)
+            threading.Thread(
+                target=self._poll_host_until_stopped, args=(follower, loop, self._stop_event), daemon=True
+            ).start()
 
-    def _stop_following(self) -> None:
+    def _stop_host_threads(self) -> None:
         if self._stop_event is not None:
             self._stop_event.set()
-        self._stop_event, self._snapshot, self._parts_by_host = None, None, {}
+        self._stop_event, self._snapshot, self._overview_by_host = None, None, {}
 
-    def _follow_host(
-        self, follower: HostFollower, loop: asyncio.AbstractEventLoop, stop_event: threading.Event
+    def _poll_host_until_stopped(
+        self, follower: HostUpdatePoller, loop: asyncio.AbstractEventLoop, stop_event: threading.Event
     ) -> None:
         part = None
         try:
             while not stop_event.is_set():
                 part = build_host_overview(follower.wait_for_update(), time.time(), part)
-                loop.call_soon_threadsafe(self._update_host_part, part, stop_event)
-                stop_event.wait(MIN_REQUEST_INTERVAL_S)
+                loop.call_soon_threadsafe(self._store_host_overview, part, stop_event)
+                stop_event.wait(MIN_HOST_REQUEST_INTERVAL_S)
         except Exception as error:  # noqa: BLE001 - it ends the actor, and the root gets the reason
             if not loop.is_closed():
                 context = {"message": "a host cannot be followed", "exception": error, "task": None}
                 loop.call_soon_threadsafe(loop.call_exception_handler, context)
 
-    def _update_host_part(self, part: HostOverview, stop_event: threading.Event) -> None:
+    def _store_host_overview(self, part: HostOverview, stop_event: threading.Event) -> None:
         if stop_event.is_set():
             return
         name = part.seen.view.name
-        before, self._parts_by_host[name] = self._parts_by_host.get(name), part
+        before, self._overview_by_host[name] = self._overview_by_host.get(name), part
         # Measurements of other hosts wait for the next one of this host. So all numbers on a page change together.
-        may_wait = name != self._own_host and before is not None and has_same_state(before.seen, part.seen)
-        if len(self._parts_by_host) == len(self._hosts) and not may_wait:
-            self._snapshot = OverviewSnapshot(build_overview([self._parts_by_host[each] for each in self._hosts]))
+        may_wait = name != self._own_host and before is not None and has_same_host_status(before.seen, part.seen)
+        if len(self._overview_by_host) == len(self._hosts) and not may_wait:
+            self._snapshot = OverviewSnapshot(build_overview([self._overview_by_host[each] for each in self._hosts]))
             self._snapshot_changed.set()
             self._snapshot_changed = asyncio.Event()

@@ -14,13 +14,13 @@ from starlette.routing import Route
 
 from quaestor_actors.util import running_code
 
-_MEDIA_TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
+_MEDIA_TYPE_BY_SUFFIX = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
 _CONTENT_SECURITY_POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
 )
 """The dashboard's Content-Security-Policy, which forbids foreign resources, HTML injection and framing."""
-_HEADERS = {
+_STATIC_FILE_HEADERS = {
     "Content-Security-Policy": _CONTENT_SECURITY_POLICY,
     "Cross-Origin-Opener-Policy": "same-origin",
     "Referrer-Policy": "no-referrer",
@@ -32,15 +32,15 @@ _HEADERS = {
 def build_page_routes() -> list[Route]:
     """Return a route for each static file of the web dashboard."""
     files = {Path(name): content for name, content in running_code.read_files("web/page").items()}
-    return [_build_file_route(path, content) for path, content in files.items() if path.suffix in _MEDIA_TYPES]
+    return [_build_file_route(path, content) for path, content in files.items() if path.suffix in _MEDIA_TYPE_BY_SUFFIX]
 
 
 def _build_file_route(path: Path, content: bytes) -> Route:
-    headers = {**_HEADERS, "ETag": f'"{blake2b(content, digest_size=12).hexdigest()}"'}
+    headers = {**_STATIC_FILE_HEADERS, "ETag": f'"{blake2b(content, digest_size=12).hexdigest()}"'}
 
-    async def send(request: Request) -> Response:
+    async def serve_file(request: Request) -> Response:
         if request.headers.get("if-none-match") == headers["ETag"]:
             return Response(status_code=304, headers=headers)
-        return Response(content, headers=headers, media_type=_MEDIA_TYPES[path.suffix])
+        return Response(content, headers=headers, media_type=_MEDIA_TYPE_BY_SUFFIX[path.suffix])
 
-    return Route("/" if path.name == "index.html" else f"/page/{path.name}", send, name=path.name)
+    return Route("/" if path.name == "index.html" else f"/page/{path.name}", serve_file, name=path.name)

@@ -21,9 +21,9 @@ from quaestor_actors.web.api.operations import (
     JSON_MEDIA_TYPE,
     ApiOperation,
     ApiRequest,
-    ResumePoint,
     StreamChunk,
     StreamResult,
+    StreamResumePoint,
 )
 from quaestor_actors.web.api.overview_feed import OverviewFeed, OverviewSnapshot
 from quaestor_actors.web.api.responses import coalesce_requests
@@ -31,11 +31,11 @@ from quaestor_actors.web.api.streams import FOLLOW_PARAMETER, STREAM_MEDIA_TYPES
 from quaestor_actors.web.observations import fetch_member_usage
 
 if TYPE_CHECKING:
-    from quaestor_actors.web.documents import OverviewDocument, OverviewHeaderFields, UsageDocument
+    from quaestor_actors.web.documents import OverviewDocument, OverviewHeaderFields, UsageHistoryDocument
 
 
 @cache
-def _get_feed(directory: Path, hosts: tuple[str, ...]) -> OverviewFeed:
+def _get_overview_feed(directory: Path, hosts: tuple[str, ...]) -> OverviewFeed:
     return OverviewFeed(directory, hosts)
 
 
@@ -43,20 +43,20 @@ async def handle_overview(api_request: ApiRequest) -> OverviewDocument | StreamR
     """Return the cluster overview, or stream it with its changes if the client sets `follow`."""
     if api_request.values["follow"]:
         return StreamResult(_stream_overview(api_request))
-    feed = _get_feed(api_request.directory, api_request.hosts)
+    feed = _get_overview_feed(api_request.directory, api_request.hosts)
     async with feed.subscribe():
-        return _build_full_document(api_request, await feed.wait_for_next_snapshot(None))
+        return _build_full_overview_document(api_request, await feed.wait_for_next_snapshot(None))
 
 
 async def _stream_overview(api_request: ApiRequest) -> AsyncGenerator[StreamChunk, None]:
-    feed = _get_feed(api_request.directory, api_request.hosts)
+    feed = _get_overview_feed(api_request.directory, api_request.hosts)
     async with feed.subscribe():
         known = await feed.wait_for_next_snapshot(None)
-        text = json.dumps(_build_full_document(api_request, known), separators=(",", ":"))
+        text = json.dumps(_build_full_overview_document(api_request, known), separators=(",", ":"))
         while True:
             yield f"{text}\n"
             # A client that reconnects gets everything anew, so it needs no resume point.
-            yield ResumePoint("")
+            yield StreamResumePoint("")
             # A slow client holds one snapshot, and gets all changes since then together.
             before, known = known, await feed.wait_for_next_snapshot(known)
             text = known.encode_diff_since(before, _build_header_fields(is_whole=False))
@@ -73,7 +73,7 @@ def _build_header_fields(*, is_whole: bool) -> OverviewHeaderFields:
     }
 
 
-def _build_full_document(api_request: ApiRequest, snapshot: OverviewSnapshot) -> OverviewDocument:
+def _build_full_overview_document(api_request: ApiRequest, snapshot: OverviewSnapshot) -> OverviewDocument:
     token = api_request.token
     return {
         **_build_header_fields(is_whole=True),
@@ -84,7 +84,7 @@ def _build_full_document(api_request: ApiRequest, snapshot: OverviewSnapshot) ->
     }
 
 
-def handle_usage(api_request: ApiRequest) -> UsageDocument:
+def handle_usage(api_request: ApiRequest) -> UsageHistoryDocument:
     """Return the CPU time, memory and load of one member over the last hour."""
     if len(api_request.selectors) > 1:
         raise HTTPException(400, "select names one member here, such as Worker/2")
@@ -111,7 +111,7 @@ OPERATIONS = (
         summary="Hosts, problems, members, services and groups in one document. `follow` streams its changes.",
         handler=handle_overview,
         parameters=(FOLLOW_PARAMETER,),
-        schema="overview",
+        schema_name="overview",
         media_types=(JSON_MEDIA_TYPE, *STREAM_MEDIA_TYPES),
     ),
     ApiOperation(
@@ -119,8 +119,8 @@ OPERATIONS = (
         path="/v1/usage",
         summary="The CPU use, memory and load of one member over the last hour.",
         handler=coalesce_requests(handle_usage),
-        has_selectors=True,
+        accepts_selectors=True,
         needs_selectors=True,
-        schema="usage",
+        schema_name="usage",
     ),
 )

@@ -11,7 +11,7 @@ from quaestor_actors.operations.queries.hosts import fetch_cluster_status
 from quaestor_actors.operations.queries.loads import fetch_status_with_loads
 from quaestor_actors.operations.queries.records import require_log_directory
 from quaestor_actors.operations.queries.registry import fetch_registry_contents
-from quaestor_actors.operations.queries.selection import restrict_status
+from quaestor_actors.operations.queries.selection import restrict_status_to_selectors
 from quaestor_actors.operations.reports.explain import fetch_explain_listing
 from quaestor_actors.operations.reports.hosts import fetch_hosts_listing
 from quaestor_actors.operations.reports.peers import fetch_peers_listing
@@ -19,7 +19,7 @@ from quaestor_actors.operations.reports.status import fetch_status_listing
 from quaestor_actors.operations.reports.top import fetch_top_listing
 from quaestor_actors.operations.reports.xds import fetch_xds_listing
 from quaestor_actors.operations.views.history import build_history_listing
-from quaestor_actors.operations.views.listing import resolve_document
+from quaestor_actors.operations.views.listing import resolve_listing_document
 from quaestor_actors.operations.views.registry import build_registry_listing
 from quaestor_actors.operations.views.status import list_problems
 from quaestor_actors.web.api.command_subprocess import run_json_command
@@ -33,17 +33,17 @@ if TYPE_CHECKING:
 
 def handle_status(api_request: ApiRequest) -> Mapping[str, object]:
     """Handle `GET /v1/status` by returning the members and their states."""
-    return resolve_document(
+    return resolve_listing_document(
         fetch_status_listing(
             api_request.directory,
-            restrict_status(fetch_status_with_loads(api_request.directory), api_request.selectors),
+            restrict_status_to_selectors(fetch_status_with_loads(api_request.directory), api_request.selectors),
         )
     )
 
 
 def handle_top(api_request: ApiRequest) -> Mapping[str, object]:
     """Handle `GET /v1/top` by returning the members with their resource usage."""
-    return resolve_document(fetch_top_listing(api_request.directory, api_request.selectors))
+    return resolve_listing_document(fetch_top_listing(api_request.directory, api_request.selectors))
 
 
 def handle_explain(api_request: ApiRequest) -> Mapping[str, object]:
@@ -59,14 +59,15 @@ def handle_explain(api_request: ApiRequest) -> Mapping[str, object]:
         subjects = found[0].members[:1]
     has_groups = not api_request.token.agents
     first, *others = [
-        resolve_document(fetch_explain_listing(api_request.directory, each, has_groups=has_groups)) for each in subjects
+        resolve_listing_document(fetch_explain_listing(api_request.directory, each, has_groups=has_groups))
+        for each in subjects
     ]
     return {**first, "others": others} if others else first
 
 
 def handle_hosts(api_request: ApiRequest) -> Mapping[str, object]:
     """Handle `GET /v1/hosts` by returning the hosts and their states."""
-    return resolve_document(fetch_hosts_listing(api_request.directory))
+    return resolve_listing_document(fetch_hosts_listing(api_request.directory))
 
 
 def handle_history(api_request: ApiRequest) -> Mapping[str, object]:
@@ -74,7 +75,7 @@ def handle_history(api_request: ApiRequest) -> Mapping[str, object]:
     number = api_request.values["number"]
     if number is not None:
         return run_json_command(api_request.directory, "history", str(number))
-    return resolve_document(
+    return resolve_listing_document(
         build_history_listing(
             read_history(require_log_directory(api_request.directory)), cluster=api_request.directory.name
         )
@@ -84,18 +85,18 @@ def handle_history(api_request: ApiRequest) -> Mapping[str, object]:
 def handle_registry(api_request: ApiRequest) -> Mapping[str, object]:
     """Handle `GET /v1/registry` by returning the registered services and, if requested, their health."""
     if not api_request.values["health"]:
-        return resolve_document(build_registry_listing(fetch_registry_contents(api_request.directory), {}))
+        return resolve_listing_document(build_registry_listing(fetch_registry_contents(api_request.directory), {}))
     return run_json_command(api_request.directory, "registry", "list")
 
 
 def handle_peers(api_request: ApiRequest) -> Mapping[str, object]:
     """Handle `GET /v1/peers` by returning the peer groups that local services have joined."""
-    return resolve_document(fetch_peers_listing(api_request.values["group"]))
+    return resolve_listing_document(fetch_peers_listing(api_request.values["group"]))
 
 
 def handle_xds(api_request: ApiRequest) -> Mapping[str, object]:
     """Handle `GET /v1/xds` by returning the xDS clients of the balancers."""
-    return resolve_document(
+    return resolve_listing_document(
         fetch_xds_listing(
             api_request.directory, fetch_cluster_status(api_request.directory), api_request.values["service"]
         )
@@ -114,16 +115,16 @@ OPERATIONS = (
         path="/v1/status",
         summary="The members of all hosts: their state, since when, and why.",
         handler=coalesce_requests(handle_status),
-        has_selectors=True,
-        schema="status",
+        accepts_selectors=True,
+        schema_name="status",
     ),
     ApiOperation(
         method="GET",
         path="/v1/top",
         summary="The members of all hosts with their CPU use, memory and load, measured over half a second.",
         handler=coalesce_requests(handle_top),
-        has_selectors=True,
-        schema="top",
+        accepts_selectors=True,
+        schema_name="top",
     ),
     ApiOperation(
         method="GET",
@@ -131,15 +132,15 @@ OPERATIONS = (
         summary="Why a member, agent, actor, service or group is in its state, and the next step. Without `select`, "
         "it explains the member with the most serious failure.",
         handler=coalesce_requests(handle_explain),
-        has_selectors=True,
-        schema="explain",
+        accepts_selectors=True,
+        schema_name="explain",
     ),
     ApiOperation(
         method="GET",
         path="/v1/hosts",
         summary="The hosts of the cluster, and the coordinator.",
         handler=coalesce_requests(handle_hosts),
-        schema="hosts",
+        schema_name="hosts",
     ),
     ApiOperation(
         method="GET",
@@ -154,7 +155,7 @@ OPERATIONS = (
                 parse=_parse_configuration_number,
             ),
         ),
-        schema="history",
+        schema_name="history",
     ),
     ApiOperation(
         method="GET",
@@ -170,7 +171,7 @@ OPERATIONS = (
                 default=True,
             ),
         ),
-        schema="registry-list",
+        schema_name="registry-list",
     ),
     ApiOperation(
         method="GET",
@@ -180,7 +181,7 @@ OPERATIONS = (
         parameters=(
             ApiParameter(name="group", description="Only this group.", schema={"type": "string"}, parse=parse_text),
         ),
-        schema="peers",
+        schema_name="peers",
     ),
     ApiOperation(
         method="GET",
@@ -196,6 +197,6 @@ OPERATIONS = (
                 is_list=True,
             ),
         ),
-        schema="xds",
+        schema_name="xds",
     ),
 )

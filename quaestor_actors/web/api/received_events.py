@@ -16,8 +16,8 @@ from hashlib import blake2b
 
 from quaestor_actors.operations.views.events import HostEvent
 
-_DIGEST_BYTES = 6
-_MAX_DIGESTS = 500
+_EVENT_DIGEST_BYTES = 6
+_MAX_DIGESTS_IN_RESUME_TOKEN = 500
 """The maximum number of event digests in a resume token, which must fit into an HTTP header.
 
 If there are more events within some seconds, a client that reconnects may get some of them twice, and misses none.
@@ -45,7 +45,7 @@ class ReceivedEvents:
         found._events_by_digest |= self._events_by_digest
         return found
 
-    def add_new(self, events: Iterable[HostEvent]) -> list[HostEvent]:
+    def record_and_return_new(self, events: Iterable[HostEvent]) -> list[HostEvent]:
         """Record events, and return those that the client has not received yet."""
         found = {_compute_event_digest(host_event): host_event for host_event in events}
         new = [host_event for digest, host_event in found.items() if digest not in self._events_by_digest]
@@ -54,21 +54,21 @@ class ReceivedEvents:
         }
         return new
 
-    def record_all(self, events: list[HostEvent]) -> list[HostEvent]:
+    def record_and_return_all(self, events: list[HostEvent]) -> list[HostEvent]:
         """Record events as received, and return all of them without filtering out duplicates."""
-        self.add_new(events)
+        self.record_and_return_new(events)
         return events
 
-    def add_missed(self, events: Iterable[HostEvent]) -> list[HostEvent]:
+    def record_and_return_missed(self, events: Iterable[HostEvent]) -> list[HostEvent]:
         """Record past events as received, and return those that the client missed while it was away.
 
         The client may have received the first ones long ago.
         """
-        return self.add_new(
+        return self.record_and_return_new(
             host_event for host_event in events if host_event.event.at >= self.since.get(host_event.host, 0.0)
         )
 
-    def forget_before(self, since: Mapping[str, float]) -> None:
+    def forget_events_before(self, since: Mapping[str, float]) -> None:
         """Forget the events before the given time of each host.
 
         They cannot come again, because all events before these times have arrived.
@@ -78,9 +78,9 @@ class ReceivedEvents:
             each: (host, at) for each, (host, at) in self._events_by_digest.items() if at >= self.since.get(host, 0.0)
         }
 
-    def to_text(self) -> str:
+    def to_resume_token(self) -> str:
         """Serialize this record as a resume token that `parse_received_events` can read."""
-        digests = b"".join(list(self._events_by_digest)[-_MAX_DIGESTS:])
+        digests = b"".join(list(self._events_by_digest)[-_MAX_DIGESTS_IN_RESUME_TOKEN:])
         since = {host: round(at, 3) for host, at in self.since.items()}
         return json.dumps({"since": since, "got": b64encode(digests).decode()}, separators=(",", ":"))
 
@@ -89,7 +89,7 @@ def parse_received_events(text: str) -> ReceivedEvents:
     """Parse a client's resume token into the record of the events that it has received.
 
     Raises:
-        ValueError: the text was not written by `ReceivedEvents.to_text`.
+        ValueError: the text was not written by `ReceivedEvents.to_resume_token`.
     """
     try:
         document = json.loads(text)
@@ -97,11 +97,13 @@ def parse_received_events(text: str) -> ReceivedEvents:
         digests = b64decode(document["got"], validate=True)
     except (AttributeError, KeyError, OverflowError, TypeError, ValueError) as error:
         raise ValueError(f"{text[:100]!r} is no id of an event") from error
-    return ReceivedEvents(since, [digests[at : at + _DIGEST_BYTES] for at in range(0, len(digests), _DIGEST_BYTES)])
+    return ReceivedEvents(
+        since, [digests[at : at + _EVENT_DIGEST_BYTES] for at in range(0, len(digests), _EVENT_DIGEST_BYTES)]
+    )
 
 
 def _compute_event_digest(host_event: HostEvent) -> bytes:
     event = host_event.event
     # Hosts correct each other's times by whole seconds.
     parts = (host_event.host, f"{event.at % 1:.3f}", event.subject, event.before, event.after, event.pid, event.reason)
-    return blake2b(repr(parts).encode(), digest_size=_DIGEST_BYTES).digest()
+    return blake2b(repr(parts).encode(), digest_size=_EVENT_DIGEST_BYTES).digest()

@@ -62,10 +62,10 @@ def coalesce_requests(
                 document = await run_in_threadpool(answer, api_request)
             return build_json_response(document, remarks=remarks)
 
-    async def answer_once(api_request: ApiRequest) -> Response:
+    async def handle_coalesced_request(api_request: ApiRequest) -> Response:
         request_key = (api_request.selectors, api_request.token.agents, *api_request.values.items())
         if request_key not in pending_responses:
             pending_responses[request_key] = asyncio.ensure_future(build_response(api_request, request_key))
         return await pending_responses[request_key]
 
-    return answer_once
+    return handle_coalesced_request

@@ -13,9 +13,14 @@ from starlette.concurrency import run_in_threadpool
 from starlette.exceptions import HTTPException
 from starlette.responses import Response
 
-from quaestor_actors.core.access.api_access import ApiToken, Permission, may_select, narrow_selectors
-from quaestor_actors.core.access.limited_answers import FILTERED_SCHEMAS, AnswerFilter
-from quaestor_actors.core.hosts.selector import match_spelling
+from quaestor_actors.core.access.api_access import (
+    ApiPermission,
+    ApiToken,
+    is_selector_allowed,
+    limit_selectors_to_token,
+)
+from quaestor_actors.core.access.limited_answers import FILTERED_SCHEMAS, TokenResponseFilter
+from quaestor_actors.core.hosts.selector import match_name_ignoring_case
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.errors import ConflictError, NotRunningError
 from quaestor_actors.operations.queries.events_of_hosts import list_agents_with_events
@@ -41,11 +46,11 @@ def check_token_rights(
     """
     if not token.agents or operation.is_cluster_independent:
         return
-    is_change = operation.permission is Permission.OPERATE
+    is_change = operation.permission is ApiPermission.OPERATE
     # A change that names no members concerns the whole cluster.
-    is_permitted = operation.schema in FILTERED_SCHEMAS and (bool(selectors) or not is_change)
+    is_permitted = operation.schema_name in FILTERED_SCHEMAS and (bool(selectors) or not is_change)
     if not is_permitted or not all(
-        may_select(token, each, hosts, may_be_all=operation.has_selectors) for each in selectors
+        is_selector_allowed(token, each, hosts, may_be_all=operation.accepts_selectors) for each in selectors
     ):
         raise _build_forbidden_error(token)
 
@@ -64,13 +69,13 @@ def resolve_running_selectors(api_request: ApiRequest) -> tuple[str, ...]:
         trees = (each.tree for name, each in fetch_host_views(api_request.directory).items() if host in {None, name})
         return [member.agent for tree in trees if tree is not None for member in tree.members]
 
-    found = narrow_selectors(api_request.token, api_request.selectors, api_request.hosts, list_running_agents)
+    found = limit_selectors_to_token(api_request.token, api_request.selectors, api_request.hosts, list_running_agents)
     if api_request.token.agents and not found:
         raise ConflictError(f"no agent of the token {api_request.token.name} has a member there")
     return found
 
 
-def resolve_recorded_selectors(api_request: ApiRequest) -> tuple[str, ...]:
+def resolve_log_and_event_selectors(api_request: ApiRequest) -> tuple[str, ...]:
     """Return the selectors for reading logs or events, with `all` narrowed to the token's agents.
 
     A request without selectors is treated like `all`.
@@ -79,10 +84,10 @@ def resolve_recorded_selectors(api_request: ApiRequest) -> tuple[str, ...]:
     """
 
     def list_token_agents(_host: str | None) -> list[str]:
-        names = _collect_names(api_request.directory)
-        return [match_spelling(each, names) for each in api_request.token.agents]
+        names = _collect_agent_and_actor_names(api_request.directory)
+        return [match_name_ignoring_case(each, names) for each in api_request.token.agents]
 
-    return narrow_selectors(api_request.token, api_request.selectors, api_request.hosts, list_token_agents)
+    return limit_selectors_to_token(api_request.token, api_request.selectors, api_request.hosts, list_token_agents)
 
 
 @overload
@@ -99,17 +104,19 @@ async def filter_response(
     """
     if not api_request.token.agents:
         return answer
-    answer_filter = AnswerFilter(api_request.token.agents, partial(_collect_names, api_request.directory))
+    answer_filter = TokenResponseFilter(
+        api_request.token.agents, partial(_collect_agent_and_actor_names, api_request.directory)
+    )
     if isinstance(answer, StreamResult):
-        return StreamResult(_filter_chunks(answer_filter, schema, answer.chunks))
+        return StreamResult(_filter_stream_chunks(answer_filter, schema, answer.chunks))
     if isinstance(answer, DocumentResponse):
         for document in await run_in_threadpool(answer_filter.apply, schema, [answer.document]):
             return build_json_response(document, answer.status_code)
     raise _build_forbidden_error(api_request.token)
 
 
-async def _filter_chunks(
-    answer_filter: AnswerFilter, schema: str, chunks: AsyncGenerator[StreamChunk, None]
+async def _filter_stream_chunks(
+    answer_filter: TokenResponseFilter, schema: str, chunks: AsyncGenerator[StreamChunk, None]
 ) -> AsyncGenerator[StreamChunk, None]:
     def filter_lines(lines: str) -> str:
         permitted = answer_filter.apply(schema, map(json.loads, lines.splitlines()))
@@ -125,16 +132,16 @@ def _build_forbidden_error(token: ApiToken) -> HTTPException:
 
 
 @cache
-def _get_name_cache(_directory: Path) -> set[str]:
+def _get_known_names_cache(_directory: Path) -> set[str]:
     return set()
 
 
-def _collect_names(directory: Path) -> frozenset[str]:
+def _collect_agent_and_actor_names(directory: Path) -> frozenset[str]:
     """Return the names of all agents and user-defined actors, including removed ones.
 
     Old events may name the removed ones.
     """
-    names = _get_name_cache(directory)
+    names = _get_known_names_cache(directory)
     # Events and logs are served while the root is being replaced. No agent can be added meanwhile.
     with suppress(NotRunningError):
         for tree in filter(None, (host.tree for host in fetch_host_views(directory).values())):

@@ -20,11 +20,11 @@ from quaestor_actors.adapters.connections.tls import load_server_context
 from quaestor_actors.adapters.machine.file_watch import FileSignature, read_file_signature
 from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.core.access.api_access import (
+    ApiPermission,
     ApiToken,
-    Permission,
     build_api_token,
-    derive_cookie_token,
-    parse_tokens,
+    derive_api_token_from_cookie,
+    parse_tokens_file,
 )
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.spec import ApiSpec
@@ -32,14 +32,14 @@ from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.queries.hosts import RootSender, set_root_sender
 from quaestor_actors.transport import settings
 from quaestor_actors.util.bounded import UnresponsiveError
-from quaestor_actors.util.ports import describe_taken_port, is_taken, resolve_addresses
-from quaestor_actors.util.secret_file import REPLACED_FILE_RULES, load_secret
+from quaestor_actors.util.ports import describe_port_conflict, is_taken, resolve_addresses
+from quaestor_actors.util.secret_file import RELOADED_SECRET_FILE_RULES, load_secret
 from quaestor_actors.web.api.app import build_application
 from quaestor_actors.web.observations import collect_host_facts
 
 MAX_CLIENTS = 500
 """The maximum number of simultaneous clients. A process may usually open 1,024 files."""
-BACKLOG = 128
+LISTEN_BACKLOG = 128
 """The number of connections that may wait to be accepted."""
 REQUEST_TIMEOUT_S = 20.0
 """The seconds within which a client must send its complete request."""
@@ -63,7 +63,7 @@ class ApiServer:
         self.url = spec.url
         self._directory = start.directory
         self._own_token = build_api_token(
-            find_user_name(), derive_cookie_token(settings.get_settings().cookie), Permission.OPERATE
+            find_user_name(), derive_api_token_from_cookie(settings.get_settings().cookie), ApiPermission.OPERATE
         )
         self._tokens: tuple[ApiToken, ...] = ()
         self._tokens_file_signature: FileSignature = ("", 0, 0, 0, 0, 0)
@@ -85,7 +85,7 @@ class ApiServer:
         """
         spec = self._spec
         if is_taken(spec.host, spec.port):
-            raise ConflictError(describe_taken_port("the API's", "api", spec.host, spec.port))
+            raise ConflictError(describe_port_conflict("the API's", "api", spec.host, spec.port))
         # The file may not answer any more at the first request.
         self._load_valid_tokens()
         # No lifespan: nothing of the application has to be opened or closed.
@@ -93,7 +93,7 @@ class ApiServer:
             self._app,
             loop="none",
             http=_LimitedHttpProtocol,
-            backlog=BACKLOG,
+            backlog=LISTEN_BACKLOG,
             ws="none",
             lifespan="off",
             log_config=None,
@@ -134,7 +134,7 @@ class ApiServer:
         if signature != self._tokens_file_signature:
             self._tokens_file_signature, self._tokens = signature, ()
             try:
-                self._tokens = parse_tokens(load_secret(path, REPLACED_FILE_RULES))
+                self._tokens = parse_tokens_file(load_secret(path, RELOADED_SECRET_FILE_RULES))
             except (OSError, ValueError) as error:
                 if isinstance(error, UnresponsiveError):
                     # The next request tries again.
@@ -157,7 +157,7 @@ def _handle_loop_exception(crash_handler: Any, loop: asyncio.AbstractEventLoop, 
 class _LimitedHttpProtocol(H11Protocol):
     """Uvicorn's HTTP protocol with a limit on the number of clients and a timeout for requests."""
 
-    _deadline: asyncio.TimerHandle | None = None
+    _request_deadline_timer: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         super().connection_made(transport)
@@ -172,18 +172,18 @@ class _LimitedHttpProtocol(H11Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         super().connection_lost(exc)
-        self._cancel_deadline()
+        self._cancel_request_deadline()
 
     def _update_request_deadline(self) -> None:
         if self.conn.their_state not in {h11.IDLE, h11.SEND_BODY}:
-            self._cancel_deadline()
-        elif self._deadline is None:
-            self._deadline = self.loop.call_later(REQUEST_TIMEOUT_S, self.transport.abort)
+            self._cancel_request_deadline()
+        elif self._request_deadline_timer is None:
+            self._request_deadline_timer = self.loop.call_later(REQUEST_TIMEOUT_S, self.transport.abort)
 
-    def _cancel_deadline(self) -> None:
-        if self._deadline is not None:
-            self._deadline.cancel()
-            self._deadline = None
+    def _cancel_request_deadline(self) -> None:
+        if self._request_deadline_timer is not None:
+            self._request_deadline_timer.cancel()
+            self._request_deadline_timer = None
 
 
 class _UvicornServer(uvicorn.Server):
@@ -191,12 +191,12 @@ class _UvicornServer(uvicorn.Server):
 
     def __init__(self, config: uvicorn.Config, sockets: list[socket.socket]) -> None:
         super().__init__(config)
-        self._open_listening_sockets = sockets
+        self._listening_sockets = sockets
         self._stop_event = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
 
     def start_serving(self) -> None:
-        self._task = asyncio.create_task(self.serve(self._open_listening_sockets))
+        self._task = asyncio.create_task(self.serve(self._listening_sockets))
 
     async def main_loop(self) -> None:
         await self._stop_event.wait()

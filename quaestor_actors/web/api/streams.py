@@ -19,15 +19,15 @@ from starlette.concurrency import iterate_in_threadpool, run_in_threadpool
 from starlette.exceptions import HTTPException
 from starlette.responses import Response, StreamingResponse
 
-from quaestor_actors.adapters.output.changed_files import ChangedFiles, FileChangeDispatcher
+from quaestor_actors.adapters.output.changed_files import FileChangeDispatcher, FileChangeSubscription
 from quaestor_actors.adapters.output.member_output import OutputPosition
 from quaestor_actors.errors import QuaestorError
 from quaestor_actors.operations.periods import Period, build_period, parse_time_argument
-from quaestor_actors.operations.queries.events_of_hosts import DEFAULT_EVENT_COUNT, ClusterEventReader
+from quaestor_actors.operations.queries.events_of_hosts import DEFAULT_EVENT_COUNT, AllHostsEventReader
 from quaestor_actors.operations.queries.output_of_hosts import (
     DEFAULT_LINE_COUNT,
-    UNSELECTED_LINE_COUNT,
-    ClusterOutputReader,
+    LINE_COUNT_WITHOUT_SELECTOR,
+    AllHostsOutputReader,
     OutputLines,
     choose_default_line_count,
     encode_json_lines,
@@ -35,36 +35,41 @@ from quaestor_actors.operations.queries.output_of_hosts import (
 from quaestor_actors.operations.queries.records import POLL_INTERVAL_S, open_host_records, require_log_directory
 from quaestor_actors.operations.remarks import collect_remarks, emit_remark
 from quaestor_actors.operations.views.events import HostEvent, build_host_events_listing
-from quaestor_actors.operations.views.listing import resolve_document
+from quaestor_actors.operations.views.listing import resolve_listing_document
 from quaestor_actors.util import bounded
-from quaestor_actors.web.api.followers import MIN_READ_INTERVAL_S, EventFeed, RemoteOutputPoller, open_cluster_events
+from quaestor_actors.web.api.followers import (
+    MIN_FILE_READ_INTERVAL_S,
+    EventFeed,
+    RemoteOutputPoller,
+    open_cluster_events,
+)
 from quaestor_actors.web.api.masked_output import OutputMasker
 from quaestor_actors.web.api.operations import (
     JSON_MEDIA_TYPE,
     ApiOperation,
     ApiParameter,
     ApiRequest,
-    ResumePoint,
     StreamChunk,
     StreamResult,
+    StreamResumePoint,
     parse_boolean,
 )
 from quaestor_actors.web.api.received_events import ReceivedEvents, parse_received_events
-from quaestor_actors.web.api.rights import resolve_recorded_selectors
+from quaestor_actors.web.api.rights import resolve_log_and_event_selectors
 
 if TYPE_CHECKING:
     from quaestor_actors.util.json_types import Json
     from quaestor_actors.web.documents import LogRemarkDocument
 
-KEEP_ALIVE_S = 15.0
+STREAM_KEEP_ALIVE_INTERVAL_S = 15.0
 """The seconds of silence after which a stream sends a keep-alive, since proxies close idle connections."""
-MAX_EVENTS = 5_000
+MAX_EVENTS_PER_RESPONSE = 5_000
 """The maximum number of events in one response."""
 MAX_LINE_BYTES = 1 << 18
 """The length in bytes above which a line of a member's output is sent in parts."""
 _MAX_RESUME_POINT_BYTES = 1 << 20
 """The maximum size of the resume point that a client sends, after decompression."""
-_CHUNK_CHARS = 65536
+_OUTPUT_CHUNK_CHARS = 65536
 """The number of characters of output that are collected before a chunk is sent.
 
 A chunk for each line would take most of the time.
@@ -76,7 +81,7 @@ Its default is some seconds.
 """
 _NDJSON_MEDIA_TYPE, _SSE_MEDIA_TYPE = "application/x-ndjson", "text/event-stream"
 STREAM_MEDIA_TYPES = (_NDJSON_MEDIA_TYPE, _SSE_MEDIA_TYPE)
-_HEADERS = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
+_STREAM_HEADERS = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
 """The HTTP headers of every streamed response.
 
 The second one keeps nginx from buffering it: https://nginx.org/en/docs/http/ngx_http_proxy_module.html
@@ -88,13 +93,13 @@ _log = logging.getLogger("api")
 
 
 @cache
-def _get_file_changes() -> FileChangeDispatcher:
+def _get_file_change_dispatcher() -> FileChangeDispatcher:
     return FileChangeDispatcher()
 
 
 @cache
 def _get_event_feed(directory: Path) -> EventFeed:
-    return EventFeed(directory, _get_file_changes())
+    return EventFeed(directory, _get_file_change_dispatcher())
 
 
 @cache
@@ -109,14 +114,14 @@ async def handle_events(api_request: ApiRequest) -> Mapping[str, object] | Strea
     """Return the recorded events, or stream them as they happen."""
     period, count = _parse_period(api_request), api_request.values["lines"]
     if count is None:
-        count = MAX_EVENTS if period else DEFAULT_EVENT_COUNT
-    count = min(count, MAX_EVENTS)
+        count = MAX_EVENTS_PER_RESPONSE if period else DEFAULT_EVENT_COUNT
+    count = min(count, MAX_EVENTS_PER_RESPONSE)
     if api_request.values["follow"]:
         known = _parse_resume_point(api_request, parse_received_events)
         return StreamResult(_stream_events(api_request, period, count, known))
-    source = await run_in_threadpool(_open_events, api_request)
+    source = await run_in_threadpool(_open_event_reader, api_request)
     found = await run_in_threadpool(_read_newest_events, source, period, count)
-    return resolve_document(build_host_events_listing(found, cluster=api_request.directory.name))
+    return resolve_listing_document(build_host_events_listing(found, cluster=api_request.directory.name))
 
 
 async def _stream_events(
@@ -125,46 +130,51 @@ async def _stream_events(
     cluster = api_request.directory.name
     feed = _get_event_feed(api_request.directory)
     async with feed.subscribe():
-        source = await run_in_threadpool(_open_events, api_request)
+        source = await run_in_threadpool(_open_event_reader, api_request)
         while True:
             number = feed.next_batch_number
             if received is None:
                 received = feed.received_events.copy()
                 yield await run_in_threadpool(
-                    _encode_newest_events, source, period, count, cluster, received.record_all
+                    _encode_newest_events, source, period, count, cluster, received.record_and_return_all
                 )
             else:
                 # The client has reconnected, or was too slow for the feed.
                 since = Period(since=min(received.since.values(), default=0.0))
                 yield await run_in_threadpool(
-                    _encode_newest_events, source, since, MAX_EVENTS, cluster, received.add_missed
+                    _encode_newest_events,
+                    source,
+                    since,
+                    MAX_EVENTS_PER_RESPONSE,
+                    cluster,
+                    received.record_and_return_missed,
                 )
-            yield ResumePoint(received.to_text())
-            while (batches := await feed.wait_for_batches(number, KEEP_ALIVE_S)) is not None:
+            yield StreamResumePoint(received.to_resume_token())
+            while (batches := await feed.wait_for_batches(number, STREAM_KEEP_ALIVE_INTERVAL_S)) is not None:
                 number += len(batches)
-                new = received.add_new(one for batch in batches for one in batch.events)
+                new = received.record_and_return_new(one for batch in batches for one in batch.events)
                 for batch in batches:
-                    received.forget_before(batch.complete_until)
+                    received.forget_events_before(batch.complete_until)
                 if lines := _encode_events([one for one in new if source.is_selected(one)], cluster):
                     yield lines
-                    yield ResumePoint(received.to_text())
+                    yield StreamResumePoint(received.to_resume_token())
                 else:
                     yield ""
 
 
-def _open_events(api_request: ApiRequest) -> ClusterEventReader:
-    return open_cluster_events(api_request.directory, resolve_recorded_selectors(api_request))
+def _open_event_reader(api_request: ApiRequest) -> AllHostsEventReader:
+    return open_cluster_events(api_request.directory, resolve_log_and_event_selectors(api_request))
 
 
-def _read_newest_events(source: ClusterEventReader, period: Period, count: int) -> list[HostEvent]:
-    found = source.read_newest(period, count)
+def _read_newest_events(source: AllHostsEventReader, period: Period, count: int) -> list[HostEvent]:
+    found = source.read_newest_events(period, count)
     for warning in source.warnings:
         emit_remark(warning)
     return found
 
 
 def _encode_newest_events(
-    source: ClusterEventReader,
+    source: AllHostsEventReader,
     period: Period,
     count: int,
     cluster: str,
@@ -177,10 +187,10 @@ def _encode_newest_events(
 
 def _encode_events(found: Iterable[HostEvent], cluster: str, remarks: Iterable[str] = ()) -> str:
     """Encode each event as a line of JSON, like `quaestor events --follow -o json`."""
-    documents = [dict(resolve_document(build_host_events_listing([one], cluster=cluster))) for one in found]
+    documents = [dict(resolve_listing_document(build_host_events_listing([one], cluster=cluster))) for one in found]
     if remarks:
         documents.insert(
-            0, {**resolve_document(build_host_events_listing([], cluster=cluster)), "remarks": list(remarks)}
+            0, {**resolve_listing_document(build_host_events_listing([], cluster=cluster)), "remarks": list(remarks)}
         )
     return "".join([f"{json.dumps(document)}\n" for document in documents])
 
@@ -191,10 +201,10 @@ def _encode_events(found: Iterable[HostEvent], cluster: str, remarks: Iterable[s
 def handle_logs(api_request: ApiRequest) -> StreamResult:
     """Stream the output of members: the last lines, and with `follow` also the new ones."""
     period, count = _parse_period(api_request), api_request.values["lines"]
-    selectors = resolve_recorded_selectors(api_request)
+    selectors = resolve_log_and_event_selectors(api_request)
     if count is None:
         count = choose_default_line_count(selectors, period)
-    known = _parse_resume_point(api_request, _decode_positions) if api_request.values["follow"] else None
+    known = _parse_resume_point(api_request, _decode_output_positions) if api_request.values["follow"] else None
     return StreamResult(_stream_output(api_request, selectors, period, count, known))
 
 
@@ -207,10 +217,10 @@ async def _stream_output(
 ) -> AsyncGenerator[StreamChunk, None]:
     is_following = api_request.values["follow"]
 
-    def read_newest_output() -> tuple[ClusterOutputReader, Iterable[OutputLines], list[str]]:
+    def read_newest_output() -> tuple[AllHostsOutputReader, Iterable[OutputLines], list[str]]:
         records = open_host_records(api_request.directory)
         with collect_remarks() as remarks:
-            output = ClusterOutputReader(
+            output = AllHostsOutputReader(
                 log_directory,
                 records,
                 selectors,
@@ -219,33 +229,33 @@ async def _stream_output(
                 positions=known,
                 optional_selectors={*selectors} - {*api_request.selectors},
             )
-            found = output.read_newest(has_times=True, is_following=is_following, max_line_bytes=MAX_LINE_BYTES)
+            found = output.read_newest_lines(has_times=True, is_following=is_following, max_line_bytes=MAX_LINE_BYTES)
             return output, found, remarks
 
     log_directory = await run_in_threadpool(require_log_directory, api_request.directory)
     output, found, remarks = await run_in_threadpool(read_newest_output)
     mask = OutputMasker(api_request.directory, max_line_bytes=MAX_LINE_BYTES, is_following=is_following)
     yield _encode_remarks(remarks)
-    async for text in iterate_in_threadpool(_encode_output_chunks(mask.apply(found))):
+    async for text in iterate_in_threadpool(_encode_output_chunks(mask.mask_secrets_in_lines(found))):
         yield text
     if not is_following:
         return
-    yield ResumePoint(_encode_positions(output.collect_positions()))
-    files = ChangedFiles(_get_file_changes(), output.local_files.values())
+    yield StreamResumePoint(_encode_output_positions(output.collect_positions()))
+    files = FileChangeSubscription(_get_file_change_dispatcher(), output.local_files.values())
     try:
         async for text in _stream_new_output(
             output, files, _get_remote_output_poller(api_request.directory), mask, log_directory
         ):
             yield text
             if text:
-                yield ResumePoint(_encode_positions(output.collect_positions()))
+                yield StreamResumePoint(_encode_output_positions(output.collect_positions()))
     finally:
         files.close()
 
 
 async def _stream_new_output(
-    output: ClusterOutputReader,
-    files: ChangedFiles,
+    output: AllHostsOutputReader,
+    files: FileChangeSubscription,
     others: RemoteOutputPoller,
     mask: OutputMasker,
     log_directory: Path,
@@ -258,18 +268,24 @@ async def _stream_new_output(
                 answer = asyncio.create_task(others.fetch_output_after(output.remote_positions))
                 answer.add_done_callback(lambda _: files.wake())
             again = [*output.members_with_backlog, *output.members_in_rotation]
-            timeout_s = 0.0 if output.members_with_backlog else POLL_INTERVAL_S if again else KEEP_ALIVE_S
+            timeout_s = (
+                0.0 if output.members_with_backlog else POLL_INTERVAL_S if again else STREAM_KEEP_ALIVE_INTERVAL_S
+            )
             changed = [members[path] for path in await files.wait_for_changes(timeout_s)]
             with collect_remarks() as remarks:
-                added = output.read_new_local(dict.fromkeys([*changed, *again]))
+                added = output.read_new_local_lines(dict.fromkeys([*changed, *again]))
                 found: list[OutputLines] = bounded.write_with_timeout(log_directory, copy_context().run, list, added)
                 if answer is not None and answer.done():
-                    found += output.consume_replies(answer.result())
+                    found += output.extract_lines_from_replies(answer.result())
                     answer = None
             # Masking many lines would hold up all other clients.
-            lines = await run_in_threadpool("".join, _encode_output_chunks(mask.apply(found))) if found else ""
+            lines = (
+                await run_in_threadpool("".join, _encode_output_chunks(mask.mask_secrets_in_lines(found)))
+                if found
+                else ""
+            )
             yield _encode_remarks(remarks) + lines
-            await asyncio.sleep(0.0 if output.members_with_backlog else MIN_READ_INTERVAL_S)
+            await asyncio.sleep(0.0 if output.members_with_backlog else MIN_FILE_READ_INTERVAL_S)
     finally:
         if answer is not None:
             answer.cancel()
@@ -281,20 +297,20 @@ def _encode_remarks(remarks: Iterable[str]) -> str:
 
 
 def _encode_output_chunks(found: Iterable[OutputLines]) -> Iterator[str]:
-    """Encode members' output as JSON lines, and yield them in chunks of about `_CHUNK_CHARS` characters."""
+    """Encode members' output as JSON lines, and yield them in chunks of about `_OUTPUT_CHUNK_CHARS` characters."""
     ready: list[str] = []
     length = 0
     for lines in found:
         ready.append(encode_json_lines(lines))
         length += len(ready[-1])
-        if length > _CHUNK_CHARS:
+        if length > _OUTPUT_CHUNK_CHARS:
             yield "".join(ready)
             ready, length = [], 0
     yield "".join(ready)
 
 
-def _encode_positions(positions: Mapping[str, OutputPosition]) -> str:
-    """Encode the members' read positions as a compressed resume token for `_decode_positions`.
+def _encode_output_positions(positions: Mapping[str, OutputPosition]) -> str:
+    """Encode the members' read positions as a compressed resume token for `_decode_output_positions`.
 
     The positions of a thousand members must fit into a header.
     """
@@ -306,12 +322,12 @@ def _encode_positions(positions: Mapping[str, OutputPosition]) -> str:
     return b64encode(zlib.compress(json.dumps(found, separators=(",", ":")).encode())).decode()
 
 
-def _decode_positions(text: str) -> dict[str, OutputPosition]:
+def _decode_output_positions(text: str) -> dict[str, OutputPosition]:
     try:
         found = json.loads(zlib.decompressobj().decompress(b64decode(text, validate=True), _MAX_RESUME_POINT_BYTES))
         return {
             member: OutputPosition(
-                offset=_parse_offset(offset), rotated=rotated, rotated_end=_parse_offset(rotated_end)
+                offset=_parse_file_offset(offset), rotated=rotated, rotated_end=_parse_file_offset(rotated_end)
             )
             for member, (offset, rotated, rotated_end) in found.items()
         }
@@ -319,7 +335,7 @@ def _decode_positions(text: str) -> dict[str, OutputPosition]:
         raise ValueError(f"{text[:100]!r} is no id of a line") from error
 
 
-def _parse_offset(value: float) -> int:
+def _parse_file_offset(value: float) -> int:
     if not 0 <= value < 1 << 62:
         raise ValueError(f"{value!r} is no offset in a file")
     return int(value)
@@ -358,13 +374,13 @@ async def send_stream(api_request: ApiRequest, stream: StreamResult) -> Response
     # An error after the first chunk can only end the stream.
     first = await anext(stream.chunks)
     is_for_browser = api_request.values["follow"] and _SSE_MEDIA_TYPE in api_request.headers.get("Accept", "")
-    body = _generate_body(api_request, first, stream.chunks, is_for_browser=is_for_browser)
+    body = _generate_stream_body(api_request, first, stream.chunks, is_for_browser=is_for_browser)
     return StreamingResponse(
-        body, media_type=_SSE_MEDIA_TYPE if is_for_browser else _NDJSON_MEDIA_TYPE, headers=_HEADERS
+        body, media_type=_SSE_MEDIA_TYPE if is_for_browser else _NDJSON_MEDIA_TYPE, headers=_STREAM_HEADERS
     )
 
 
-async def _generate_body(
+async def _generate_stream_body(
     api_request: ApiRequest, first: StreamChunk, chunks: AsyncGenerator[StreamChunk, None], *, is_for_browser: bool
 ) -> AsyncIterator[str]:
     if is_for_browser:
@@ -379,7 +395,7 @@ async def _generate_body(
                     text = (
                         _format_server_sent_event(chunk) if is_for_browser else chunk if isinstance(chunk, str) else ""
                     )
-                elif time.monotonic() - sent_at >= KEEP_ALIVE_S:
+                elif time.monotonic() - sent_at >= STREAM_KEEP_ALIVE_INTERVAL_S:
                     # A space before a line of JSON means nothing.
                     text = ":\n" if is_for_browser else " "
                 else:
@@ -402,7 +418,7 @@ def _format_server_sent_event(chunk: StreamChunk) -> str:
 
     An empty line ends the event.
     """
-    if isinstance(chunk, ResumePoint):
+    if isinstance(chunk, StreamResumePoint):
         return f"id: {chunk.text}\n\n"
     return "".join([f"data: {line}\n" for line in chunk.splitlines()])
 
@@ -445,18 +461,18 @@ OPERATIONS = (
         path="/v1/events",
         summary="The events of all hosts. `follow` streams new events.",
         handler=handle_events,
-        has_selectors=True,
+        accepts_selectors=True,
         parameters=(
             ApiParameter(
                 name="lines",
                 description=f"Send only this many of the newest events. Default: {DEFAULT_EVENT_COUNT}. "
-                f"With `since` or `until`, the default is the maximum, {MAX_EVENTS}.",
+                f"With `since` or `until`, the default is the maximum, {MAX_EVENTS_PER_RESPONSE}.",
                 schema={"type": "integer", "minimum": 0},
                 parse=_parse_line_count,
             ),
             *_TIME_PARAMETERS,
         ),
-        schema="events",
+        schema_name="events",
         media_types=(JSON_MEDIA_TYPE, *STREAM_MEDIA_TYPES),
     ),
     ApiOperation(
@@ -464,18 +480,18 @@ OPERATIONS = (
         path="/v1/logs",
         summary="The output of members on all hosts, as JSON lines. `follow` streams new lines.",
         handler=handle_logs,
-        has_selectors=True,
+        accepts_selectors=True,
         parameters=(
             ApiParameter(
                 name="lines",
                 description=f"Send only this many of each member's last lines. Default: {DEFAULT_LINE_COUNT}, or "
-                f"{UNSELECTED_LINE_COUNT} without `select`, or all with `since` or `until`.",
+                f"{LINE_COUNT_WITHOUT_SELECTOR} without `select`, or all with `since` or `until`.",
                 schema={"type": "integer", "minimum": 0},
                 parse=_parse_line_count,
             ),
             *_TIME_PARAMETERS,
         ),
-        schema="logs",
+        schema_name="logs",
         media_types=STREAM_MEDIA_TYPES,
     ),
 )

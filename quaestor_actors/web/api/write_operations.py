@@ -17,7 +17,7 @@ from starlette.responses import Response
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
 from quaestor_actors.actors.messages.view import HostView
-from quaestor_actors.core.access.api_access import Permission
+from quaestor_actors.core.access.api_access import ApiPermission
 from quaestor_actors.core.changes.plan import ChangePlan
 from quaestor_actors.core.changes.verdict import parse_canary
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
@@ -26,19 +26,19 @@ from quaestor_actors.operations.actions.host_rollout import (
     HostRollout,
     OutdatedPlanError,
     begin_host_rollout,
-    change_host,
-    check_digest,
+    check_confirmed_plan_digest,
     fetch_plans,
+    request_host_config_change,
 )
 from quaestor_actors.operations.actions.members import run_member_command
 from quaestor_actors.operations.actions.scaling import scale_agent
 from quaestor_actors.operations.actions.trial import TrialDecision, prepare_abort, prepare_promotion, submit_decision
-from quaestor_actors.operations.queries.history import read_history, require_entry, require_previous_good_entry
+from quaestor_actors.operations.queries.history import read_history, require_history_entry, require_previous_good_entry
 from quaestor_actors.operations.queries.hosts import THIS_HOST, fetch_local_status, read_own_host_name
 from quaestor_actors.operations.queries.records import require_log_directory
 from quaestor_actors.operations.remarks import collect_remarks, emit_remark
-from quaestor_actors.operations.views.changes import build_change_document
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, resolve_document
+from quaestor_actors.operations.views.changes import build_config_change_document
+from quaestor_actors.operations.views.listing import SCHEMA_VERSION, resolve_listing_document
 from quaestor_actors.operations.views.plan import (
     build_action_documents,
     build_host_plans_listing,
@@ -46,26 +46,26 @@ from quaestor_actors.operations.views.plan import (
     list_unfinished_actions,
 )
 from quaestor_actors.operations.waiting.goals import GoalProgress, GoalState, WantedState
-from quaestor_actors.operations.waiting.outcome import ChangeOutcome, RequestedChange, describe_timeout, judge_change
+from quaestor_actors.operations.waiting.outcome import ChangeOutcome, RequestedChange, describe_timeout, evaluate_change
 from quaestor_actors.operations.waiting.polling import FIRST_POLL_INTERVAL_S, POLL_INTERVAL_S, fetch_affected_hosts
 from quaestor_actors.util.backoff import grow_delay
 from quaestor_actors.web.api.operations import ApiOperation, ApiParameter, ApiRequest, parse_boolean, parse_text
 from quaestor_actors.web.api.responses import build_json_response
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.listings import ActionDocument
-    from quaestor_actors.operations.views.documents.status import HostField
+    from quaestor_actors.operations.views.documents.listings import PlanActionDocument
+    from quaestor_actors.operations.views.documents.status import ClusterHostField
     from quaestor_actors.util.json_types import Json
-    from quaestor_actors.web.documents import ChangeDocument, ErrorDocument, GoalDocument
+    from quaestor_actors.web.documents import ChangeResultDocument, ErrorDocument, MemberGoalDocument
 
-HTTP_REACHED, HTTP_UNDER_WAY, HTTP_TIMED_OUT, HTTP_FAILED = 200, 202, 417, 424
+HTTP_CHANGE_DONE, HTTP_CHANGE_IN_PROGRESS, HTTP_CHANGE_TIMED_OUT, HTTP_CHANGE_FAILED = 200, 202, 417, 424
 """The HTTP status codes for the outcomes of a request that changes the cluster.
 
 Programs such as curl repeat a request after 408 and most codes from 500 on: members would restart twice, and a rollback
 would go back to where it came from.
 """
 
-MAX_WAIT_S = 86_400.0
+MAX_WAIT_PARAMETER_S = 86_400.0
 
 
 # Waiting
@@ -84,7 +84,7 @@ async def _run_change(api_request: ApiRequest, begin_change: Callable[[], Reques
     except (NotRunningError, OperationError) as error:
         # The cluster may have got it or not, so no client must repeat it by itself.
         return ChangeOutcome(
-            change=RequestedChange(title=""), progress=GoalProgress.FAILED, states=(), error=str(error)
+            change=RequestedChange(title=""), progress=GoalProgress.FAILED, goal_states=(), error=str(error)
         )
     return await _wait_for_change(api_request, change)
 
@@ -95,10 +95,10 @@ async def _wait_for_change(api_request: ApiRequest, change: RequestedChange) -> 
     The cluster continues the change in any case.
     """
     deadline, delay_s = time.monotonic() + api_request.values["wait"], FIRST_POLL_INTERVAL_S
-    has_others = change.names_hosts
-    hosts = await run_in_threadpool(_fetch_hosts, api_request.directory, has_others)
+    has_others = change.targets_named_hosts
+    hosts = await run_in_threadpool(_fetch_affected_hosts_or_empty, api_request.directory, has_others)
     while True:
-        outcome = judge_change(change, hosts)
+        outcome = evaluate_change(change, hosts)
         left_s = deadline - time.monotonic()
         if outcome.progress is not GoalProgress.OPEN or left_s <= 0 or await api_request.is_disconnected():
             return outcome
@@ -106,16 +106,16 @@ async def _wait_for_change(api_request: ApiRequest, change: RequestedChange) -> 
             # Many changes are complete after some milliseconds.
             await asyncio.sleep(min(delay_s, left_s))
             delay_s = grow_delay(delay_s)
-            hosts = await run_in_threadpool(_fetch_hosts, api_request.directory, has_others)
+            hosts = await run_in_threadpool(_fetch_affected_hosts_or_empty, api_request.directory, has_others)
         else:
-            hosts = await _await_next_poll(api_request.directory, has_others=has_others)
+            hosts = await _await_shared_host_poll(api_request.directory, has_others=has_others)
 
 
-_pending_polls: dict[tuple[Path, bool], asyncio.Task[Mapping[str, HostView]]] = {}
+_pending_host_polls: dict[tuple[Path, bool], asyncio.Task[Mapping[str, HostView]]] = {}
 """The scheduled poll of each cluster's hosts, shared by all clients that wait for a change."""
 
 
-async def _await_next_poll(directory: Path, *, has_others: bool) -> Mapping[str, HostView]:
+async def _await_shared_host_poll(directory: Path, *, has_others: bool) -> Mapping[str, HostView]:
     """Wait for the next poll of the hosts' status, and return its result.
 
     Clients that wait at the same time share the poll.
@@ -123,15 +123,15 @@ async def _await_next_poll(directory: Path, *, has_others: bool) -> Mapping[str,
 
     async def poll_hosts() -> Mapping[str, HostView]:
         await asyncio.sleep(POLL_INTERVAL_S)
-        del _pending_polls[directory, has_others]
-        return await run_in_threadpool(_fetch_hosts, directory, has_others)
+        del _pending_host_polls[directory, has_others]
+        return await run_in_threadpool(_fetch_affected_hosts_or_empty, directory, has_others)
 
-    if (directory, has_others) not in _pending_polls:
-        _pending_polls[directory, has_others] = asyncio.create_task(poll_hosts())
-    return await asyncio.shield(_pending_polls[directory, has_others])
+    if (directory, has_others) not in _pending_host_polls:
+        _pending_host_polls[directory, has_others] = asyncio.create_task(poll_hosts())
+    return await asyncio.shield(_pending_host_polls[directory, has_others])
 
 
-def _fetch_hosts(directory: Path, has_others: bool) -> Mapping[str, HostView]:  # noqa: FBT001 - threads get arguments by place
+def _fetch_affected_hosts_or_empty(directory: Path, has_others: bool) -> Mapping[str, HostView]:  # noqa: FBT001 - threads get arguments by place
     try:
         return fetch_affected_hosts(directory, has_others=has_others)
     except NotRunningError:
@@ -146,25 +146,25 @@ def _build_change_response(
     api_request: ApiRequest,
     outcomes: Sequence[ChangeOutcome],
     remarks: Sequence[str],
-    actions: Sequence[ActionDocument] | None = None,
+    actions: Sequence[PlanActionDocument] | None = None,
 ) -> Response:
     last, own, wait_s = outcomes[-1], read_own_host_name(api_request.directory), api_request.values["wait"]
     status, problem = {
-        GoalProgress.REACHED: (HTTP_REACHED, ""),
-        GoalProgress.FAILED: (HTTP_FAILED, last.error),
-        GoalProgress.OPEN: (HTTP_UNDER_WAY, ""),
+        GoalProgress.REACHED: (HTTP_CHANGE_DONE, ""),
+        GoalProgress.FAILED: (HTTP_CHANGE_FAILED, last.error),
+        GoalProgress.OPEN: (HTTP_CHANGE_IN_PROGRESS, ""),
     }[last.progress]
     if last.progress is GoalProgress.OPEN and wait_s:
-        status, problem = HTTP_TIMED_OUT, describe_timeout(last, wait_s)
-    document: ChangeDocument = {
+        status, problem = HTTP_CHANGE_TIMED_OUT, describe_timeout(last, wait_s)
+    document: ChangeResultDocument = {
         "schemaVersion": SCHEMA_VERSION,
         "cluster": api_request.directory.name,
         "progress": last.progress.value,
-        "members": [_build_goal_document(state, own) for outcome in outcomes for state in outcome.states],
+        "members": [_build_goal_document(state, own) for outcome in outcomes for state in outcome.goal_states],
         "configurations": [
             {**_build_host_field(outcome.change.host, own), **configuration}
             for outcome in outcomes
-            if (configuration := build_change_document(outcome.configuration)) is not None
+            if (configuration := build_config_change_document(outcome.configuration)) is not None
         ],
     }
     if actions is not None:
@@ -174,7 +174,7 @@ def _build_change_response(
     return build_json_response(document, status, remarks=remarks)
 
 
-def _build_goal_document(state: GoalState, own: str) -> GoalDocument:
+def _build_goal_document(state: GoalState, own: str) -> MemberGoalDocument:
     outcome = state.goal.outcome
     return {
         "member": state.goal.member,
@@ -187,7 +187,7 @@ def _build_goal_document(state: GoalState, own: str) -> GoalDocument:
     }
 
 
-def _build_host_field(host: str, own: str) -> HostField:
+def _build_host_field(host: str, own: str) -> ClusterHostField:
     """Return the `cluster_host` field of a document; empty if the cluster has only one host."""
     return {"cluster_host": host or own} if own else {}
 
@@ -195,32 +195,32 @@ def _build_host_field(host: str, own: str) -> HostField:
 # Members
 
 
-def _build_command_handler(command: MemberCommand) -> Callable[[ApiRequest], Awaitable[Response]]:
-    async def answer(api_request: ApiRequest) -> Response:
+def _build_member_command_handler(command: MemberCommand) -> Callable[[ApiRequest], Awaitable[Response]]:
+    async def handle_member_command(api_request: ApiRequest) -> Response:
         chosen = MemberCommand.RESTART_ROLLING if api_request.values.get("rolling") else command
 
-        def send() -> RequestedChange:
+        def send_member_command() -> RequestedChange:
             sent = run_member_command(api_request.directory, chosen, api_request.selectors, by=api_request.token.name)
             title = f"{command.value.replace('_', '-')} {' '.join(api_request.selectors)}"
             problem = "not every host has obeyed" if sent.has_failed else ""
             return RequestedChange(title=title, goals=sent.goals, error=problem)
 
-        return await _run_change_and_respond(api_request, send)
+        return await _run_change_and_respond(api_request, send_member_command)
 
-    return answer
+    return handle_member_command
 
 
 async def handle_scale(api_request: ApiRequest) -> Response:
     """Change the number of members of an agent."""
     agent, count = api_request.values["agent"], api_request.values["count"]
 
-    def send() -> RequestedChange:
+    def send_scale_request() -> RequestedChange:
         scaled = scale_agent(api_request.directory, agent, count, by=api_request.token.name)
         if scaled.refusal:
             raise ConflictError(scaled.refusal)
         return RequestedChange(title=f"scale {scaled.agent} {count}", goals=scaled.goals)
 
-    return await _run_change_and_respond(api_request, send)
+    return await _run_change_and_respond(api_request, send_scale_request)
 
 
 # Configurations
@@ -239,9 +239,9 @@ def handle_plan(api_request: ApiRequest) -> Mapping[str, object]:
     )
     plans = fetch_plans(rollout)
     if rollout.host_order != (THIS_HOST,):
-        return resolve_document(build_host_plans_listing(plans, cluster=api_request.directory.name))
+        return resolve_listing_document(build_host_plans_listing(plans, cluster=api_request.directory.name))
     doing = list_unfinished_actions(fetch_local_status(api_request.directory).tree)
-    return resolve_document(
+    return resolve_listing_document(
         build_plan_listing(plans[THIS_HOST], cluster=api_request.directory.name, file="", unfinished_actions=doing)
     )
 
@@ -268,7 +268,7 @@ def _build_rollback_request(api_request: ApiRequest) -> ConfigurationRequest:
             raise HTTPException(400, "with hosts, each host goes back to its own last good one: leave out number")
         return ConfigurationRequest(request_id="", goes_back=True)
     past = read_history(require_log_directory(api_request.directory))
-    entry = require_previous_good_entry(past) if number is None else require_entry(past, number)
+    entry = require_previous_good_entry(past) if number is None else require_history_entry(past, number)
     return ConfigurationRequest(request_id="", entry=entry.number)
 
 
@@ -293,7 +293,7 @@ async def _change_configuration(api_request: ApiRequest, command: str, request: 
         outcomes: list[ChangeOutcome] = []
         try:
             if digest:
-                await run_in_threadpool(check_digest, rollout, plans, digest)
+                await run_in_threadpool(check_confirmed_plan_digest, rollout, plans, digest)
             for host in rollout.host_order:
                 send = partial(_begin_change_on_host, rollout, host, plans[host], command, is_binding=bool(digest))
                 outcomes.append(await _run_change(api_request, send))
@@ -312,7 +312,7 @@ def _begin_change_on_host(
     rollout: HostRollout, host: str, plan: ChangePlan, command: str, *, is_binding: bool
 ) -> RequestedChange:
     try:
-        return change_host(rollout, host, plan, command, is_binding=is_binding)
+        return request_host_config_change(rollout, host, plan, command, is_binding=is_binding)
     except ConflictError as error:
         # 409 says that nothing has changed. That is not known of a host that has not answered.
         if host == rollout.host_order[0] and not isinstance(error, ConfigurationRefusedError):
@@ -320,9 +320,11 @@ def _begin_change_on_host(
         return RequestedChange(title=f"{command} on {host}" if host else command, host=host, error=str(error))
 
 
-def _build_decision_handler(find: Callable[[Path], TrialDecision]) -> Callable[[ApiRequest], Awaitable[Response]]:
-    async def answer(api_request: ApiRequest) -> Response:
-        def send() -> RequestedChange:
+def _build_promote_or_abort_handler(
+    find: Callable[[Path], TrialDecision],
+) -> Callable[[ApiRequest], Awaitable[Response]]:
+    async def handle_promote_or_abort(api_request: ApiRequest) -> Response:
+        def submit_trial_decision() -> RequestedChange:
             decision, number = find(api_request.directory), api_request.values["number"]
             if number not in {None, decision.change.number}:
                 raise ConflictError(
@@ -330,9 +332,9 @@ def _build_decision_handler(find: Callable[[Path], TrialDecision]) -> Callable[[
                 )
             return submit_decision(api_request.directory, decision, by=api_request.token.name)
 
-        return await _run_change_and_respond(api_request, send)
+        return await _run_change_and_respond(api_request, submit_trial_decision)
 
-    return answer
+    return handle_promote_or_abort
 
 
 # The table of operations
@@ -343,8 +345,8 @@ def _parse_seconds(value: Json) -> float:
         seconds = float(str(value))
     except ValueError:
         seconds = -1.0
-    if not 0 <= seconds <= MAX_WAIT_S:
-        raise ValueError(f"{value!r} is no number of seconds from 0 to {MAX_WAIT_S:.0f}")
+    if not 0 <= seconds <= MAX_WAIT_PARAMETER_S:
+        raise ValueError(f"{value!r} is no number of seconds from 0 to {MAX_WAIT_PARAMETER_S:.0f}")
     return seconds
 
 
@@ -373,20 +375,20 @@ _DIGEST_PARAMETER = ApiParameter(
     parse=_parse_digest,
     default="",
 )
-_NUMBER_PARAMETER = ApiParameter(
+_CONFIG_NUMBER_PARAMETER = ApiParameter(
     name="number",
     description="A number from /v1/history. Default: the last good configuration before the current one.",
     schema={"type": "integer", "minimum": 1},
     parse=_parse_whole_number,
 )
 _TRIAL_NUMBER_PARAMETER = replace(
-    _NUMBER_PARAMETER,
+    _CONFIG_NUMBER_PARAMETER,
     description="The configuration that is meant. If another is on trial, the answer is 409. Default: any.",
 )
 _WAIT_PARAMETER = ApiParameter(
     name="wait",
     description="Wait up to this many seconds for the change to finish. Default: 0, which answers at once.",
-    schema={"type": "number", "minimum": 0, "maximum": MAX_WAIT_S},
+    schema={"type": "number", "minimum": 0, "maximum": MAX_WAIT_PARAMETER_S},
     parse=_parse_seconds,
     default=0.0,
 )
@@ -413,25 +415,30 @@ def _define_change_operation(
         path=path,
         summary=summary,
         handler=answer,
-        permission=Permission.OPERATE,
+        permission=ApiPermission.OPERATE,
         parameters=(*parameters, _WAIT_PARAMETER),
-        schema="change",
-        statuses=(
-            (HTTP_REACHED, "The change is done."),
-            (HTTP_UNDER_WAY, "The request had no `wait`. The cluster has received the change and continues it."),
-            (HTTP_TIMED_OUT, "The change did not finish within `wait` seconds. The cluster continues it."),
-            (HTTP_FAILED, "The change failed, and will not finish by itself."),
+        schema_name="change",
+        success_statuses=(
+            (HTTP_CHANGE_DONE, "The change is done."),
+            (
+                HTTP_CHANGE_IN_PROGRESS,
+                "The request had no `wait`. The cluster has received the change and continues it.",
+            ),
+            (HTTP_CHANGE_TIMED_OUT, "The change did not finish within `wait` seconds. The cluster continues it."),
+            (HTTP_CHANGE_FAILED, "The change failed, and will not finish by itself."),
         ),
-        has_selectors=is_for_members,
+        accepts_selectors=is_for_members,
         needs_selectors=is_for_members,
-        names_agent=names_agent,
+        has_agent_parameter=names_agent,
     )
 
 
 def _define_member_operation(
     path: str, summary: str, command: MemberCommand, *parameters: ApiParameter
 ) -> ApiOperation:
-    return _define_change_operation(path, summary, _build_command_handler(command), *parameters, is_for_members=True)
+    return _define_change_operation(
+        path, summary, _build_member_command_handler(command), *parameters, is_for_members=True
+    )
 
 
 OPERATIONS = (
@@ -499,9 +506,9 @@ OPERATIONS = (
                 parse=parse_boolean,
                 default=False,
             ),
-            _NUMBER_PARAMETER,
+            _CONFIG_NUMBER_PARAMETER,
         ),
-        schema="plan",
+        schema_name="plan",
     ),
     _define_change_operation(
         "/v1/apply",
@@ -522,20 +529,20 @@ OPERATIONS = (
         "/v1/rollback",
         "Roll back to a previous configuration.",
         handle_rollback,
-        _NUMBER_PARAMETER,
+        _CONFIG_NUMBER_PARAMETER,
         _HOSTS_PARAMETER,
         _DIGEST_PARAMETER,
     ),
     _define_change_operation(
         "/v1/promote",
         "Give the canaries' configuration to all members.",
-        _build_decision_handler(prepare_promotion),
+        _build_promote_or_abort_handler(prepare_promotion),
         _TRIAL_NUMBER_PARAMETER,
     ),
     _define_change_operation(
         "/v1/abort",
         "Abort the trial of a configuration, and roll back to the last good one.",
-        _build_decision_handler(prepare_abort),
+        _build_promote_or_abort_handler(prepare_abort),
         _TRIAL_NUMBER_PARAMETER,
     ),
 )

@@ -10,7 +10,7 @@ import grpc
 import grpc.aio
 
 from quaestor_actors.worker.aio.orca import wrap_with_load_report
-from quaestor_actors.worker.counting import CountedMethods
+from quaestor_actors.worker.counting import CountedMethodFilter
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.orca import OrcaTrailer
 
@@ -27,11 +27,11 @@ class CountRequests(grpc.aio.ServerInterceptor):
     def __init__(self, load: ServiceLoad, methods: Collection[str] | None = None) -> None:
         """Store the load in which the requests of the given methods are counted.
 
-        See `CountedMethods` for `methods` and its default.
+        See `CountedMethodFilter` for `methods` and its default.
         """
         self._load = load
         self._trailer = OrcaTrailer(load)
-        self._methods = CountedMethods(methods)
+        self._methods = CountedMethodFilter(methods)
 
     async def intercept_service(
         self,

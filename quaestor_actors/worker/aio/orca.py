@@ -13,10 +13,10 @@ import grpc
 import grpc.aio
 
 from quaestor_actors.rpc import orca_pb2
-from quaestor_actors.worker.counting import get_behaviour, with_behaviour
+from quaestor_actors.worker.counting import get_handler_function, with_handler_function
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.orca import OrcaTrailer, build_orca_report, parse_report_interval
-from quaestor_actors.worker.results import CallResult
+from quaestor_actors.worker.results import CallOutcomeRecorder
 
 
 class _LoadReportingContext:
@@ -28,7 +28,7 @@ class _LoadReportingContext:
 
     def __init__(self, context: Any, load: ServiceLoad, trailer: OrcaTrailer) -> None:
         self._context = context
-        self._result = CallResult(load, context.time_remaining())
+        self._result = CallOutcomeRecorder(load, context.time_remaining())
         self._trailer = trailer
         self._code: Any = None
         self._metadata: tuple[Any, ...] = ()
@@ -73,7 +73,7 @@ def wrap_with_load_report(
     handler: grpc.RpcMethodHandler[Any, Any], load: ServiceLoad, trailer: OrcaTrailer
 ) -> grpc.RpcMethodHandler[Any, Any]:
     """Wrap a gRPC method handler so that its responses have the ORCA load report in their trailers."""
-    behaviour = get_behaviour(handler)
+    behaviour = get_handler_function(handler)
 
     async def answer(request: Any, context: Any) -> Any:
         with _LoadReportingContext(context, load, trailer) as call:
@@ -101,10 +101,12 @@ def wrap_with_load_report(
         wrapped = stream
     else:
         wrapped = stream_on_thread if handler.response_streaming else answer_on_thread
-    return with_behaviour(handler, wrapped)
+    return with_handler_function(handler, wrapped)
 
 
-async def watch_orca(loads: Collection[ServiceLoad], request: orca_pb2.OrcaLoadReportRequest, context: Any) -> None:
+async def stream_orca_reports(
+    loads: Collection[ServiceLoad], request: orca_pb2.OrcaLoadReportRequest, context: Any
+) -> None:
     """Stream ORCA reports of the given loads to a client until it disconnects."""
     while True:
         await context.write(build_orca_report(loads))

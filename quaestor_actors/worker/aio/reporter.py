@@ -12,23 +12,25 @@ import grpc.aio
 from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.reporter import (
-    COALESCE_S,
-    KEEP_ALIVE_S,
-    MAX_WATCHERS,
-    TOO_MANY_WATCHERS,
+    MAX_LOAD_WATCHERS,
+    REPORT_COALESCE_S,
+    REPORT_KEEP_ALIVE_S,
+    TOO_MANY_WATCHERS_MESSAGE,
     LoadReportPacer,
     LoadsByService,
     UnknownServiceError,
 )
 
-Context = grpc.aio.ServicerContext[load_reporting_pb2.LoadReportRequest, load_reporting_pb2.LoadReportResponse]
+LoadReportContext = grpc.aio.ServicerContext[
+    load_reporting_pb2.LoadReportRequest, load_reporting_pb2.LoadReportResponse
+]
 
 
 class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
     """The gRPC service that reports the load of each service to balancers, for asyncio servers."""
 
     def __init__(
-        self, loads: Mapping[str, ServiceLoad], *, scope: str = "", keep_alive_s: float = KEEP_ALIVE_S
+        self, loads: Mapping[str, ServiceLoad], *, scope: str = "", keep_alive_s: float = REPORT_KEEP_ALIVE_S
     ) -> None:
         """Store the loads to report.
 
@@ -42,18 +44,18 @@ class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
         self._watcher_count = 0
 
     async def ReportLoad(  # noqa: N802 - the protocol's name
-        self, request: load_reporting_pb2.LoadReportRequest, context: Context
+        self, request: load_reporting_pb2.LoadReportRequest, context: LoadReportContext
     ) -> load_reporting_pb2.LoadReportResponse:
         """Return the load of one service."""
         return (await self._find_load_or_abort(request, context)).report()
 
     async def WatchLoad(  # type: ignore[override] # noqa: N802 - the stubs forget methods that write; protocol's name
-        self, request: load_reporting_pb2.LoadReportRequest, context: Context
+        self, request: load_reporting_pb2.LoadReportRequest, context: LoadReportContext
     ) -> None:
         """Send the load of one service now and at each change, until the watcher leaves."""
         load = await self._find_load_or_abort(request, context)
-        if self._watcher_count >= MAX_WATCHERS:
-            await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, TOO_MANY_WATCHERS)
+        if self._watcher_count >= MAX_LOAD_WATCHERS:
+            await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, TOO_MANY_WATCHERS_MESSAGE)
         self._watcher_count += 1
         changed = ThreadsafeEvent()
         unsubscribe = load.on_change(changed.set)
@@ -63,17 +65,21 @@ class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
             unsubscribe()
             self._watcher_count -= 1
 
-    async def _send_reports(self, watched: LoadReportPacer, changed: ThreadsafeEvent, context: Context) -> None:
+    async def _send_reports(
+        self, watched: LoadReportPacer, changed: ThreadsafeEvent, context: LoadReportContext
+    ) -> None:
         while True:
             # Cleared before the report is read, so that no change is missed.
             changed.clear()
-            report = watched.poll_update()
+            report = watched.poll_due_report()
             if report is not None:
                 await context.write(report)
-                await asyncio.sleep(COALESCE_S)
+                await asyncio.sleep(REPORT_COALESCE_S)
             await changed.wait(watched.compute_poll_delay_s())
 
-    async def _find_load_or_abort(self, request: load_reporting_pb2.LoadReportRequest, context: Context) -> ServiceLoad:
+    async def _find_load_or_abort(
+        self, request: load_reporting_pb2.LoadReportRequest, context: LoadReportContext
+    ) -> ServiceLoad:
         try:
             return self._loads.find(request)
         except UnknownServiceError as error:

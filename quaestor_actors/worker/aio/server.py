@@ -20,29 +20,29 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection
 
 from quaestor_actors.rpc import load_reporting_pb2_grpc, process_admin_pb2, process_admin_pb2_grpc
-from quaestor_actors.util.broken_server import is_broken_by_client
+from quaestor_actors.util.broken_server import is_server_killed_by_request
 from quaestor_actors.worker import shared_port
 from quaestor_actors.worker.aio.counting import CountRequests, get_call_task
-from quaestor_actors.worker.aio.orca import watch_orca
+from quaestor_actors.worker.aio.orca import stream_orca_reports
 from quaestor_actors.worker.aio.reporter import LoadReporter
 from quaestor_actors.worker.cancellation import CancellableRequests
-from quaestor_actors.worker.counting import CountedMethods
-from quaestor_actors.worker.forks import keep_signals_from_children
+from quaestor_actors.worker.counting import CountedMethodFilter
+from quaestor_actors.worker.forks import reset_signals_in_forked_children
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.orca import build_orca_service
 from quaestor_actors.worker.server import (
-    CLOSE_GRACE_S,
-    FLUSH_DELAY_S,
+    CONNECTION_CLOSE_GRACE_S,
     OVERLOAD_REFUSAL,
+    RESPONSE_FLUSH_DELAY_S,
     SHUTDOWN_REFUSAL,
-    WHOLE_SERVER,
-    Options,
-    list_control_services,
+    WHOLE_SERVER_HEALTH_NAME,
+    GrpcServerOptions,
+    list_builtin_services,
     listen_on_all_addresses,
-    with_port_sharing,
+    with_reuse_port_option,
 )
 
-Status = health_pb2.HealthCheckResponse.ServingStatus
+HealthStatus = health_pb2.HealthCheckResponse.ServingStatus
 
 
 class WorkerServer:
@@ -74,7 +74,7 @@ class WorkerServer:
         cancellable: CancellableRequests | None = None,
         migration_thread_pool: Executor | None = None,
         handlers: Sequence[grpc.GenericRpcHandler] | None = None,
-        options: Options | None = None,
+        options: GrpcServerOptions | None = None,
         maximum_concurrent_rpcs: int | None = None,
         compression: grpc.Compression | None = None,
     ) -> None:
@@ -85,7 +85,7 @@ class WorkerServer:
         """
         self.port = port
         self._host_name = host_name
-        self._health_service_names = (WHOLE_SERVER, *loads)
+        self._health_service_names = (WHOLE_SERVER_HEALTH_NAME, *loads)
         self._loads = tuple(loads.values())
         self._reporter = LoadReporter(dict(loads), scope=scope)
         self._grace_s = grace_s
@@ -96,14 +96,14 @@ class WorkerServer:
         self._fatal_error: BaseException | None = None
         self._previous_exception_handler: Callable[[asyncio.AbstractEventLoop, dict[str, Any]], object] | None = None
         self.health = HealthServicer()
-        self._admission = AdmissionInterceptor(
+        self._admission_interceptor = AdmissionInterceptor(
             limit=maximum_concurrent_rpcs, counters=[each for each in interceptors if isinstance(each, CountRequests)]
         )
-        self._options = with_port_sharing(options)
+        self._options = with_reuse_port_option(options)
         self.grpc_server = grpc.aio.server(
             migration_thread_pool,
             handlers=handlers,
-            interceptors=[self._admission, *interceptors],
+            interceptors=[self._admission_interceptor, *interceptors],
             options=self._options,
             compression=compression,
         )
@@ -115,7 +115,7 @@ class WorkerServer:
             ConflictError: The port is taken.
             OperationError: The host name is unknown or not of this machine, or the port needs more rights.
         """
-        self._add_control_services()
+        self._add_builtin_services()
         loop = asyncio.get_running_loop()
         self._previous_exception_handler = loop.get_exception_handler()
         loop.set_exception_handler(self._handle_loop_exception)
@@ -124,17 +124,17 @@ class WorkerServer:
         )
         self.set_serving(is_serving=True)
         loop.add_signal_handler(signal.SIGTERM, self._start_draining)
-        keep_signals_from_children()
+        reset_signals_in_forked_children()
         await self.grpc_server.start()
 
-    def _add_control_services(self) -> None:
+    def _add_builtin_services(self) -> None:
         health_pb2_grpc.add_HealthServicer_to_server(self.health, self.grpc_server)
         load_reporting_pb2_grpc.add_LoadReportingGrpcServicer_to_server(self._reporter, self.grpc_server)
-        self.grpc_server.add_generic_rpc_handlers((build_orca_service(partial(watch_orca, self._loads)),))
+        self.grpc_server.add_generic_rpc_handlers((build_orca_service(partial(stream_orca_reports, self._loads)),))
         if self._cancellable_requests is not None:
             administration = ProcessAdministration(self._cancellable_requests)
             process_admin_pb2_grpc.add_ProcessAdministrationGrpcServicer_to_server(administration, self.grpc_server)
-        names = list_control_services(has_administration=self._cancellable_requests is not None)
+        names = list_builtin_services(has_administration=self._cancellable_requests is not None)
         reflection.enable_server_reflection(
             (*names, *self._reflected_services, reflection.SERVICE_NAME), self.grpc_server
         )
@@ -142,7 +142,7 @@ class WorkerServer:
     def set_serving(self, *, is_serving: bool, service_name: str | None = None) -> None:
         """Set the health status of one service, or of all services and the whole server if none is named."""
         for name in self._health_service_names if service_name is None else (service_name,):
-            self.health.set(name, Status.SERVING if is_serving else Status.NOT_SERVING)
+            self.health.set(name, HealthStatus.SERVING if is_serving else HealthStatus.NOT_SERVING)
 
     async def wait(self) -> None:
         """Wait until the server has ended.
@@ -165,20 +165,20 @@ class WorkerServer:
             shared_port.route_to_successor(self.port)
             # First the balancer stops sending clients, then the server refuses new requests.
             self.health.enter_graceful_shutdown()
-            self._admission.refuse_new_requests()
-            is_finished = await self._admission.wait_until_finished(self._grace_s)
-            await asyncio.sleep(FLUSH_DELAY_S)
-            shared_port.spread_evenly(self.port)
+            self._admission_interceptor.refuse_new_requests()
+            is_finished = await self._admission_interceptor.wait_until_finished(self._grace_s)
+            await asyncio.sleep(RESPONSE_FLUSH_DELAY_S)
+            shared_port.stop_routing_to_successor(self.port)
             if is_finished:
                 shared_port.close_connections(self.port)
             # Only the streams of watchers are still open; they never end by themselves.
-            await self.grpc_server.stop(CLOSE_GRACE_S)
+            await self.grpc_server.stop(CONNECTION_CLOSE_GRACE_S)
         finally:
             self._stopped_event.set()
 
     def _handle_loop_exception(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         error = context.get("exception")
-        if is_broken_by_client(error):
+        if is_server_killed_by_request(error):
             self._fatal_error = error
             self._stopped_event.set()
         elif self._previous_exception_handler is not None:
@@ -209,7 +209,7 @@ class AdmissionInterceptor(grpc.aio.ServerInterceptor):
         self._counters = counters
         self._is_accepting = True
         self._running_tasks: set[asyncio.Task[Any]] = set()
-        self._methods = CountedMethods(None)
+        self._methods = CountedMethodFilter(None)
 
     def refuse_new_requests(self) -> None:
         """Refuse new requests with UNAVAILABLE from now on."""
@@ -231,13 +231,15 @@ class AdmissionInterceptor(grpc.aio.ServerInterceptor):
             if not self._is_accepting:
                 return _build_refusal_handler(*SHUTDOWN_REFUSAL)
             if len(self._running_tasks) >= self._limit:
-                return await self._count_refusal(handler_call_details)
+                return await self._build_counted_overload_refusal(handler_call_details)
             task = get_call_task()
             self._running_tasks.add(task)
             task.add_done_callback(self._running_tasks.discard)
         return await continuation(handler_call_details)
 
-    async def _count_refusal(self, details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[Any, Any] | None:
+    async def _build_counted_overload_refusal(
+        self, details: grpc.HandlerCallDetails
+    ) -> grpc.RpcMethodHandler[Any, Any] | None:
         async def build_refusal(_details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[Any, Any] | None:
             return _build_refusal_handler(*OVERLOAD_REFUSAL)
 
@@ -264,29 +266,29 @@ class HealthServicer(health_pb2_grpc.HealthServicer):  # type: ignore[misc] # gr
 
     def __init__(self) -> None:
         """Create a health service that knows no services yet."""
-        self._statuses: dict[str, int] = {}
-        self._watchers: defaultdict[str, set[asyncio.Event]] = defaultdict(set)
-        self._is_ending = False
+        self._status_by_service: dict[str, int] = {}
+        self._watcher_events_by_service: defaultdict[str, set[asyncio.Event]] = defaultdict(set)
+        self._is_shutting_down = False
 
     def set(self, service: str, status: int) -> None:
         """Set the health status of a service. This has no effect after `enter_graceful_shutdown`."""
-        if self._is_ending:
+        if self._is_shutting_down:
             return
-        self._statuses[service] = status
-        for changed in self._watchers.get(service, ()):
+        self._status_by_service[service] = status
+        for changed in self._watcher_events_by_service.get(service, ()):
             changed.set()
 
     def enter_graceful_shutdown(self) -> None:
         """Report NOT_SERVING for every service from now on."""
-        for service in self._statuses:
-            self.set(service, Status.NOT_SERVING)
-        self._is_ending = True
+        for service in self._status_by_service:
+            self.set(service, HealthStatus.NOT_SERVING)
+        self._is_shutting_down = True
 
     async def Check(  # noqa: N802 - the protocol's name
         self, request: health_pb2.HealthCheckRequest, context: grpc.aio.ServicerContext[object, object]
     ) -> health_pb2.HealthCheckResponse:
         """Return the health status of a service, or abort with NOT_FOUND if the name is unknown."""
-        status = self._statuses.get(request.service)
+        status = self._status_by_service.get(request.service)
         if status is None:
             await context.abort(grpc.StatusCode.NOT_FOUND)
         return health_pb2.HealthCheckResponse(status=status)
@@ -298,20 +300,20 @@ class HealthServicer(health_pb2_grpc.HealthServicer):  # type: ignore[misc] # gr
         del context
         service = request.service
         changed = asyncio.Event()
-        self._watchers[service].add(changed)
+        self._watcher_events_by_service[service].add(changed)
         sent = None
         try:
             while True:
                 changed.clear()
-                status = self._statuses.get(service, Status.SERVICE_UNKNOWN)
+                status = self._status_by_service.get(service, HealthStatus.SERVICE_UNKNOWN)
                 if status != sent:
                     sent = status
                     yield health_pb2.HealthCheckResponse(status=status)
                 await changed.wait()
         finally:
-            self._watchers[service].remove(changed)
-            if not self._watchers[service]:
-                del self._watchers[service]
+            self._watcher_events_by_service[service].remove(changed)
+            if not self._watcher_events_by_service[service]:
+                del self._watcher_events_by_service[service]
 
 
 class ProcessAdministration(process_admin_pb2_grpc.ProcessAdministrationGrpcServicer):

@@ -7,9 +7,9 @@ from typing import Any
 
 import jsonschema
 
-from quaestor_actors.web.api.openapi import DOCUMENT_PATH
+from quaestor_actors.web.api.openapi import OPENAPI_DOCUMENT_PATH
 
-DESCRIBED: dict[str, Any] = json.loads(DOCUMENT_PATH.read_text())
+DESCRIBED: dict[str, Any] = json.loads(OPENAPI_DOCUMENT_PATH.read_text())
 OPERATIONS = sorted((method, path) for path, methods in DESCRIBED["paths"].items() for method in methods)
 
 

@@ -276,7 +276,7 @@ def test__clients_that_wait__share_each_look_until_they_go(monkeypatch: pytest.M
         outcomes.append(len(looks))
         return len(looks) >= 30
 
-    monkeypatch.setattr(write_operations, "_fetch_hosts", lambda *about: looks.append(about) or {})
+    monkeypatch.setattr(write_operations, "_fetch_affected_hosts_or_empty", lambda *about: looks.append(about) or {})
     monkeypatch.setattr(write_operations, "POLL_INTERVAL_S", 0.02)
     asked: Any = SimpleNamespace(values={"wait": 5.0}, is_disconnected=is_gone, directory=Path("test"))
 

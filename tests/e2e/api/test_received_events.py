@@ -23,27 +23,27 @@ def event(at: float, subject: str = "W/1", host: str = "a1") -> HostEvent:
 def test__client_that_comes_back__gets_late_events_and_no_event_twice() -> None:
     before = ReceivedEvents({"a1": 95.0, "a2": 90.0})
     first, second = event(100.25), event(101.5)
-    assert before.add_new([first, second]) == [first, second]
-    back = parse_received_events(before.to_text())
+    assert before.record_and_return_new([first, second]) == [first, second]
+    back = parse_received_events(before.to_resume_token())
     long_ago, late, of_a2 = event(94.0), event(100.25, "W/2"), event(91.0, host="a2")
-    assert back.add_missed([long_ago, first, late, second, of_a2]) == [late, of_a2]
-    assert parse_received_events(back.to_text()).add_missed([first, late, second, of_a2]) == []
+    assert back.record_and_return_missed([long_ago, first, late, second, of_a2]) == [late, of_a2]
+    assert parse_received_events(back.to_resume_token()).record_and_return_missed([first, late, second, of_a2]) == []
 
 
 def test__another_host_with_another_clock__its_events_are_the_same() -> None:
     received = ReceivedEvents({"a1": 95.0})
-    received.add_new([event(100.25)])
-    assert received.add_new([event(101.25)]) == []
+    received.record_and_return_new([event(100.25)])
+    assert received.record_and_return_new([event(101.25)]) == []
 
 
 def test__text__does_not_grow_with_the_stream() -> None:
     received = ReceivedEvents({"a1": 0.0})
     for second in range(0, 3000, 10):
-        received.add_new(event(second + part / 100) for part in range(100))
-        received.forget_before({"a1": second + 5.0})
-    assert len(received.to_text()) < 50
-    received.add_new(event(4000 + part / 1000) for part in range(1000))
-    assert len(received.to_text()) < 5000
+        received.record_and_return_new(event(second + part / 100) for part in range(100))
+        received.forget_events_before({"a1": second + 5.0})
+    assert len(received.to_resume_token()) < 50
+    received.record_and_return_new(event(4000 + part / 1000) for part in range(1000))
+    assert len(received.to_resume_token()) < 5000
 
 
 @pytest.mark.parametrize(

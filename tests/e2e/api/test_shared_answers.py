@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from quaestor_actors.core.access.api_access import Permission, build_api_token
+from quaestor_actors.core.access.api_access import ApiPermission, build_api_token
 from quaestor_actors.errors import ConflictError
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.web.api.operations import ApiRequest
@@ -26,7 +26,7 @@ def asked(*selectors: str) -> ApiRequest:
     return ApiRequest(
         directory=Path("/nowhere"),
         hosts=("",),
-        token=build_api_token("test", "a token", Permission.READ),
+        token=build_api_token("test", "a token", ApiPermission.READ),
         selectors=selectors,
         values={},
         headers={},
@@ -70,7 +70,7 @@ def test__different_questions__have_different_answers() -> None:
 def test__tokens_for_different_agents__have_different_answers() -> None:
     async def ask() -> list[Any]:
         answer = coalesce_requests(lambda one: {"agents": one.token.agents})
-        limited = replace(asked(), token=build_api_token("team", "another token", Permission.READ, ["Web"]))
+        limited = replace(asked(), token=build_api_token("team", "another token", ApiPermission.READ, ["Web"]))
         return [json.loads(each.body)["agents"] for each in await asyncio.gather(answer(asked()), answer(limited))]
 
     assert asyncio.run(ask()) == [[], ["Web"]]

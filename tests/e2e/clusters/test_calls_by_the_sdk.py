@@ -26,7 +26,7 @@ TIMEOUT_S = 10.0
 def short_calls(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[grpc.RpcError]]:
     """Call without pause until the block ends, and yield the failures."""
     # On a busy machine, the time of a question to the balancer says little.
-    monkeypatch.setattr(routing, "LONG_CALL_FACTOR", float("inf"))
+    monkeypatch.setattr(routing, "LONG_CALL_TO_DISCOVERY_RATIO", float("inf"))
     failures: list[grpc.RpcError] = []
     is_over = threading.Event()
     with (

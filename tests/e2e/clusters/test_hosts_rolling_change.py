@@ -14,7 +14,7 @@ from testbed.cluster import ROOT
 from testbed.host_cluster import PATIENCE_S, SLEEPERS, HostCluster, make_hosts, start_hosts
 from testbed.waiting import wait_until
 
-from quaestor_actors.operations.views.status import APPLY_ADVICE
+from quaestor_actors.operations.views.status import CONFIG_MISMATCH_ADVICE
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
@@ -41,7 +41,7 @@ def add(host: HostCluster, agent: str) -> None:
 def test__different_configuration_and_scaled_agents__are_shown_until_they_match(two: list[HostCluster]) -> None:
     first, second = two
     start_hosts(two)
-    told = f"a1 and a2 have different configurations: {APPLY_ADVICE}"
+    told = f"a1 and a2 have different configurations: {CONFIG_MISMATCH_ADVICE}"
     assert first.run("hosts").stdout.splitlines()[0].split()[0] == "HOST"
     # The first host does not run the added agent itself.
     added = SLEEPERS.replace("Sleeper", "Other") + "  hosts: [a1]\n"

@@ -32,11 +32,11 @@ def test__clock_of_one_host_is_wrong__hosts_know_and_command_each_other(tmp_path
     first, second, _ = hosts
     clock = clock_of(second, tmp_path)
     # A machine without a battery for its clock boots with such a time.
-    clock.set_ahead(-3600.0)
+    clock.set_offset(-3600.0)
     try:
         start_hosts(hosts)
         for ahead_s in (0.0, 3600.0, -60.0):
-            clock.set_ahead(ahead_s)
+            clock.set_offset(ahead_s)
             for asked, other in ((first, second), (second, first)):
                 before = asked.members()[f"Sleeper/1@{other.host}"]["pid"]
                 answer = asked.run("restart", f"Sleeper/1@{other.host}")

@@ -14,7 +14,7 @@ from testbed.etcd import program
 from testbed.ports import free_port
 from testbed.waiting import wait_until
 
-from quaestor_actors.adapters.keeper.program import DEFAULT_VARIABLES
+from quaestor_actors.adapters.keeper.program import DEFAULT_ETCD_VARIABLES
 
 # The tests lose no power, and need a leader in a tenth of the usual time.
 HASTE = "--unsafe-no-fsync --heartbeat-interval 20 --election-timeout 200 --log-level warn"
@@ -136,7 +136,7 @@ def test__variables_of_another_etcd__do_not_reach_ours(cluster: Cluster, etcd: E
     cluster.launch()
     assert {name for name in etcd.process.environ() if name.startswith("ETCD_")} == {
         "ETCD_MAX_TXN_OPS",
-        *DEFAULT_VARIABLES,
+        *DEFAULT_ETCD_VARIABLES,
     }
 
 

@@ -241,7 +241,7 @@ def test__connection__needs_a_running_cluster_and_its_cookie(cluster: Cluster) -
     with pytest.raises(NotRunningError, match="no cluster 'test' is running"):
         connect("test")
     launch(cluster, ECHO)
-    directory = runtime_directory.find_base_directory(os.environ) / "test"
+    directory = runtime_directory.find_runtime_base_directory(os.environ) / "test"
     cookie = directory / "cookie"
     right = cookie.read_bytes()
     cookie.write_bytes(os.urandom(32))

@@ -15,14 +15,14 @@ from testbed.cluster import QUAESTOR, make_cluster
 from quaestor_actors.chaos.cluster import ChaosCluster
 from quaestor_actors.chaos.disk import WriteProtectedDisk
 from quaestor_actors.chaos.plan import ChaosStep, PlannedFault
-from quaestor_actors.chaos.run import RunResult, run_chaos_plan
+from quaestor_actors.chaos.run import ChaosRunResult, run_chaos_plan
 from quaestor_actors.cli.commands.chaos import fetch_tree
 from quaestor_actors.config import CLUSTER_FILE
 
 COMMAND_TIMEOUT_S = 110.0
 
 
-def carry_out(folder: Path, *steps: Sequence[PlannedFault], edit: Callable[[str], str] = str) -> RunResult:
+def carry_out(folder: Path, *steps: Sequence[PlannedFault], edit: Callable[[str], str] = str) -> ChaosRunResult:
     """Inject these faults into a cluster with two workers and a balancer, and return the result.
 
     The faults of a step happen at once. `edit` may change the text of the cluster's file.

@@ -23,10 +23,10 @@ from quaestor_actors.adapters.balancing.balancer import BalancerNotice, Balancer
 from quaestor_actors.adapters.etcd.store_thread import StoreThread
 from quaestor_actors.core.registry import location_key, registrar
 from quaestor_actors.core.registry.owner_record import LeaseOwner
-from quaestor_actors.core.registry.registrar_state import Event, LogWarning, NotifyFollowers, RegistrarRules
+from quaestor_actors.core.registry.registrar_state import Event, LogWarning, NotifySubscribers, RegistrarSettings
 from quaestor_actors.core.spec import BalancerSpec, StoreSpec
 from quaestor_actors.core.store import NO_LEASE, Store
-from quaestor_actors.core.store_requests import ClockAdvanced, compute_refresh_interval_s
+from quaestor_actors.core.store_requests import ClockAdvanced, compute_lease_renewal_interval_s
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,7 +62,9 @@ def registrar_role(pipe: Connection, stores: Sequence[Store] = ()) -> None:
 def _decide(
     pipe: Connection, link: StoreThread, events: SimpleQueue[Event | BaseException | None], start: RegistrarStart
 ) -> None:
-    rules = RegistrarRules(ttl_s=start.ttl_s, refresh_s=min(RegistrarRules().refresh_s, start.ttl_s / 5))
+    rules = RegistrarSettings(
+        ttl_s=start.ttl_s, refresh_interval_s=min(RegistrarSettings().refresh_interval_s, start.ttl_s / 5)
+    )
     state = registrar.create_registrar(now=time.monotonic(), lease=start.lease)
     event: Event | None = ClockAdvanced()
     while event is not None:
@@ -70,7 +72,7 @@ def _decide(
         state, effects = registrar.decide(state, event, now, rules)
         for effect in effects:
             match effect:
-                case NotifyFollowers():
+                case NotifySubscribers():
                     pipe.send(effect)
                 case LogWarning():
                     logging.getLogger("registrar").warning("%s", effect.text)
@@ -86,7 +88,7 @@ def _etcd(start: RegistrarStart) -> Store:
     from quaestor_actors.adapters.etcd.store import EtcdStore  # noqa: PLC0415
 
     assert start.store is not None
-    patience_s = compute_refresh_interval_s(start.ttl_s)
+    patience_s = compute_lease_renewal_interval_s(start.ttl_s)
     return EtcdStore(start.store, environ={}, log=logging.getLogger("etcd"), keep_alive_timeout_s=patience_s)
 
 
@@ -121,7 +123,7 @@ def balancer_role(pipe: Connection) -> None:
     pipe.send(balancer.start())
     try:
         while True:
-            tell: NotifyFollowers = pipe.recv()
+            tell: NotifySubscribers = pipe.recv()
             if tell.is_snapshot:
                 balancer.set_registrations(tell.added_registrations)
             else:

@@ -30,7 +30,7 @@ from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.etcd.memory import MemoryStore
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.registry.registrar_state import (
-    NotifyFollowers,
+    NotifySubscribers,
     OwnRegistrationsChanged,
     OwnRegistrationsComplete,
 )
@@ -201,7 +201,7 @@ class Site:
             while True:
                 word = pipe.recv()
                 self.notes.append(Note(began=time.monotonic(), text=f"registrar {self.name}: {_in_short(word)}"))
-                if isinstance(word, NotifyFollowers):
+                if isinstance(word, NotifySubscribers):
                     self.balancer.pipe.send(word)
                     is_told.set()
                 else:
@@ -210,8 +210,8 @@ class Site:
             return
 
 
-def _in_short(word: NotifyFollowers | int) -> str:
-    if not isinstance(word, NotifyFollowers):
+def _in_short(word: NotifySubscribers | int) -> str:
+    if not isinstance(word, NotifySubscribers):
         return f"has the lease {word:x}"
     added = (f"{each.location.port} (incarnation {each.incarnation})" for each in word.added_registrations)
     removed = (str(each.port) for each in word.removed_locations)

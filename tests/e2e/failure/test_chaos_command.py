@@ -43,7 +43,7 @@ def test__run__prints_seed_timeline_and_verdict(tmp_path: Path) -> None:
 def test__sample__has_an_etcd_only_with_an_etcd_client(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, has_client: bool
 ) -> None:
-    monkeypatch.setattr(configuration, "has_etcd_client", lambda: has_client)
+    monkeypatch.setattr(configuration, "is_etcd_client_installed", lambda: has_client)
     copy = configuration.copy_configuration(None, tmp_path, name="copy", environ=os.environ)
     assert ("KeyValueStore" in {each.agent_type for each in copy.spec.agents}) == has_client
 

@@ -8,13 +8,16 @@ from pathlib import Path
 import pytest
 from e2e.failure.chaos_run import carry_out, chaos
 
-from quaestor_actors.chaos.plan import ConfigVariant, Fault, FaultTarget, PlannedFault, plan_step
+from quaestor_actors.chaos.plan import ConfigVariant, FaultKind, FaultTargetRole, PlannedFault, plan_chaos_step
 
 
 @pytest.mark.long
 def test__full_disk__member_and_supervisor_killed__no_member_has_two_processes(tmp_path: Path) -> None:
-    plan = [plan_step(145, number, [Fault.FULL_DISK]) for number in (1, 2)]
-    assert [action.role for each in plan for action in each.planned_faults] == [FaultTarget.MEMBER, FaultTarget.AGENT]
+    plan = [plan_chaos_step(145, number, [FaultKind.FULL_DISK]) for number in (1, 2)]
+    assert [action.target_role for each in plan for action in each.planned_faults] == [
+        FaultTargetRole.MEMBER,
+        FaultTargetRole.AGENT,
+    ]
     ended = chaos(tmp_path, "--seed", "145", "--faults", "full-disk", "--steps", "2")
     if any("may not mount" in why for each in ended.verdict["steps"] for why in each["skipped"]):
         pytest.skip("root may not mount a small disk here")
@@ -24,10 +27,10 @@ def test__full_disk__member_and_supervisor_killed__no_member_has_two_processes(t
 
 @pytest.mark.long
 def test__no_descriptors__actor_continues_or_is_replaced(tmp_path: Path) -> None:
-    actors = (FaultTarget.BALANCER, FaultTarget.AGENT)
+    actors = (FaultTargetRole.BALANCER, FaultTargetRole.AGENT)
     # After a kill the actors must open files and connections.
-    kill = PlannedFault(fault=Fault.KILL, role=FaultTarget.MEMBER)
-    steps = [(PlannedFault(fault=Fault.NO_DESCRIPTORS, role=role, duration_s=0.5), kill) for role in actors]
+    kill = PlannedFault(fault=FaultKind.KILL, target_role=FaultTargetRole.MEMBER)
+    steps = [(PlannedFault(fault=FaultKind.NO_DESCRIPTORS, target_role=role, duration_s=0.5), kill) for role in actors]
     outcome = carry_out(tmp_path, *steps)
     assert outcome.failed_checks == ()
     assert [len(each.done) for each in outcome.steps] == [2] * len(actors)
@@ -35,14 +38,16 @@ def test__no_descriptors__actor_continues_or_is_replaced(tmp_path: Path) -> None
 
 @pytest.mark.long
 def test__stolen_port__reason_names_the_other_program_and_the_member_recovers(tmp_path: Path) -> None:
-    outcome = carry_out(tmp_path, [PlannedFault(fault=Fault.STOLEN_PORT, role=FaultTarget.MEMBER, index=1)])
+    outcome = carry_out(
+        tmp_path, [PlannedFault(fault=FaultKind.STOLEN_PORT, target_role=FaultTargetRole.MEMBER, target_index=1)]
+    )
     assert outcome.failed_checks == ()
     assert "take its port" in outcome.steps[0].done[0]
 
 
 @pytest.mark.long
 def test__stolen_port__of_a_member_without_a_fixed_port__is_skipped(tmp_path: Path) -> None:
-    steal = [PlannedFault(fault=Fault.STOLEN_PORT, role=FaultTarget.MEMBER, index=1)]
+    steal = [PlannedFault(fault=FaultKind.STOLEN_PORT, target_role=FaultTargetRole.MEMBER, target_index=1)]
     outcome = carry_out(tmp_path, steal, edit=lambda text: re.sub(r"ports: .*", "", text, count=1))
     assert outcome.failed_checks == ()
     assert "another free port" in outcome.steps[0].skipped[0]
@@ -51,7 +56,7 @@ def test__stolen_port__of_a_member_without_a_fixed_port__is_skipped(tmp_path: Pa
 @pytest.mark.long
 def test__configuration_replaced_while_read__only_valid_changes_apply(tmp_path: Path) -> None:
     variants = range(len(ConfigVariant))
-    steps = [[PlannedFault(fault=Fault.CONFIG, index=index, duration_s=1.0, seed=1)] for index in variants]
+    steps = [[PlannedFault(fault=FaultKind.CONFIG, target_index=index, duration_s=1.0, seed=1)] for index in variants]
     outcome = carry_out(tmp_path, *steps)
     assert outcome.failed_checks == ()
     assert [each.faults for each in outcome.steps] == [("config",)] * len(steps)
@@ -59,22 +64,22 @@ def test__configuration_replaced_while_read__only_valid_changes_apply(tmp_path: 
 
 @pytest.mark.long
 def test__garbage_on_every_port__clients_still_get_answers(tmp_path: Path) -> None:
-    outcome = carry_out(tmp_path, [PlannedFault(fault=Fault.GARBAGE, duration_s=2.0, seed=1)])
+    outcome = carry_out(tmp_path, [PlannedFault(fault=FaultKind.GARBAGE, duration_s=2.0, seed=1)])
     assert outcome.failed_checks == ()
     assert outcome.answer_count >= outcome.request_count - 1 > 0
 
 
 @pytest.mark.long
 def test__slow_peers_on_every_port__clients_still_get_answers(tmp_path: Path) -> None:
-    outcome = carry_out(tmp_path, [PlannedFault(fault=Fault.SLOW_PEERS, duration_s=2.5, seed=1)])
+    outcome = carry_out(tmp_path, [PlannedFault(fault=FaultKind.SLOW_PEERS, duration_s=2.5, seed=1)])
     assert outcome.failed_checks == ()
     assert outcome.answer_count >= outcome.request_count - 1 > 0
 
 
 @pytest.mark.long
 def test__hung_launcher_and_killed_actors__everything_runs_once_afterwards(tmp_path: Path) -> None:
-    hang = PlannedFault(fault=Fault.HANG, role=FaultTarget.LAUNCHER, duration_s=0.5)
-    outcome = carry_out(tmp_path, [hang, PlannedFault(fault=Fault.KILL, role=FaultTarget.ACTOR_SYSTEM)])
+    hang = PlannedFault(fault=FaultKind.HANG, target_role=FaultTargetRole.LAUNCHER, duration_s=0.5)
+    outcome = carry_out(tmp_path, [hang, PlannedFault(fault=FaultKind.KILL, target_role=FaultTargetRole.ACTOR_SYSTEM)])
     assert outcome.failed_checks == ()
     assert len(outcome.steps[0].done) == 2
 
@@ -82,7 +87,10 @@ def test__hung_launcher_and_killed_actors__everything_runs_once_afterwards(tmp_p
 @pytest.mark.long
 def test__clock_is_set__members_restart_and_commands_work(tmp_path: Path) -> None:
     # One seed sets the clock back, the other one forward.
-    steps = [[PlannedFault(fault=Fault.CLOCK, role=FaultTarget.MEMBER, duration_s=2.0, seed=seed)] for seed in (1, 5)]
+    steps = [
+        [PlannedFault(fault=FaultKind.CLOCK, target_role=FaultTargetRole.MEMBER, duration_s=2.0, seed=seed)]
+        for seed in (1, 5)
+    ]
     outcome = carry_out(tmp_path, *steps)
     assert outcome.failed_checks == ()
     assert [word in each.done[0] for each, word in zip(outcome.steps, ("behind", "ahead"), strict=True)] == [True, True]

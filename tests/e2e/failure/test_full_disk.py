@@ -13,14 +13,14 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.history import HistoryStore
-from quaestor_actors.adapters.records.runtime_directory import LauncherLock, SystemRecord
+from quaestor_actors.adapters.records.runtime_directory import ActorSystemRecord, LauncherLock
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.states import ConfigurationOutcome
 from quaestor_actors.daemon.launcher.runtime_files import RuntimeFiles
 from quaestor_actors.transport.cookie import COOKIE_BYTES, load_cookie, load_or_create_cookie
 from quaestor_actors.util.atomic_file import write_atomically
 
-RECORD = SystemRecord(admin_port=1, root_address="127.0.0.1:2")
+RECORD = ActorSystemRecord(admin_port=1, root_address="127.0.0.1:2")
 
 
 @contextmanager
@@ -55,8 +55,8 @@ def test__publish__full_disk__is_reported_once_and_done_later(tmp_path: Path, lo
     printed: list[str] = []
     publication = RuntimeFiles(tmp_path, printed.append, lock=lock)
     with full_disk():
-        publication.publish(RECORD)
-        publication.publish(RECORD)
+        publication.publish_system_record(RECORD)
+        publication.publish_system_record(RECORD)
         assert publication.retry_at is not None
     assert len(printed) == 1
     assert "members are kept, but commands do not find this cluster" in printed[0]
@@ -73,8 +73,8 @@ def test__publish__full_disk__is_reported_once_and_done_later(tmp_path: Path, lo
 def test__publication__removed_while_the_disk_is_full__is_not_written_later(tmp_path: Path, lock: LauncherLock) -> None:
     publication = RuntimeFiles(tmp_path, lambda _: None, lock=lock)
     with full_disk():
-        publication.publish(RECORD)
-    publication.remove(runtime_directory.SYSTEM_FILE_NAME)
+        publication.publish_system_record(RECORD)
+    publication.remove(runtime_directory.ACTOR_SYSTEM_FILE_NAME)
     wait_until(lambda: publication.restore_if_due() or publication.retry_at is None, what="another try")
     assert runtime_directory.read_system_record(tmp_path) is None
 
@@ -95,7 +95,7 @@ def test__history__full_disk__keeps_the_configuration_in_memory_and_writes_it_la
             history.add_entry(configuration, by="anna", how="launched"), ConfigurationOutcome.GOOD
         )
         assert history.write_error.endswith(": File too large")
-        assert history.read().in_force == good
+        assert history.read().entry_in_force == good
     trial = history.add_entry(configuration, by="anna", how="apply")
     assert (history.write_error, trial.former) == ("", good.number)
     assert HistoryStore(tmp_path / "history").read().entries == (good, trial)

@@ -27,7 +27,7 @@ from e2e.limits.limited_site import (
 )
 from testbed.waiting import wait_until
 
-from quaestor_actors.daemon.launcher.service_unit import find_start_command
+from quaestor_actors.daemon.launcher.service_unit import find_systemctl_start_command
 
 pytestmark = [needs_cgroup_v2, pytest.mark.skipif(not HAS_SYSTEMD, reason="needs systemd"), pytest.mark.timeout(1500)]
 
@@ -115,7 +115,7 @@ def test__service_of_root__enforces_limits_through_changes_restarts_and_a_crash(
                 site.starts(each, 1) for each in ("Neighbour", "Busy", "Free")
             )
             assert free == own.with_name("quaestor-launcher")
-            assert find_start_command(service.launcher) == f"systemctl start {site.name}"
+            assert find_systemctl_start_command(service.launcher) == f"systemctl start {site.name}"
             # This process is in another group than the service.
             assert site.quaestor("check").splitlines() == [f"{site.folder}/quaestor.cluster.config.yml: ok"]
 

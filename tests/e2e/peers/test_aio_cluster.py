@@ -180,7 +180,7 @@ def test__every_wait_can_be_cancelled() -> None:
                 with pytest.raises(TimeoutError):
                     async with asyncio.timeout(0.02):
                         await waiting
-            assert not cluster._membership._wakers
+            assert not cluster._membership._wakeup_callbacks
 
     asyncio.run(main())
 

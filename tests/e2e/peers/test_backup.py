@@ -41,7 +41,7 @@ def await_token(member: MemberProcess, above: int = 0) -> int:
 
 def write_stock(file: Path, count: int) -> None:
     values = {ValueName("shop", "stock", str(number)): "1" for number in range(count)}
-    backup = Backup(taken_at=time.time(), is_local=True, groups=frozenset({"shop"}), values=values)
+    backup = Backup(taken_at=time.time(), is_from_local_etcd=True, groups=frozenset({"shop"}), values=values)
     write_backup(file, backup, is_forced=False)
 
 
@@ -137,7 +137,7 @@ def test__restore__killed__nobody_leads_or_writes_meanwhile_and_it_can_be_repeat
 
 
 def test__restore__the_leaders_work_does_not_end__changes_nothing(groups: Groups, tmp_path: Path, monkeypatch):
-    monkeypatch.setattr(restore, "TAKE_OVER_TIMEOUT_S", 0.3)
+    monkeypatch.setattr(restore, "LEADERSHIP_TAKEOVER_TIMEOUT_S", 0.3)
     write_stock(tmp_path / "shop.backup", 1)
     answers = []
     with Cluster("shop", "a") as member:
@@ -202,7 +202,7 @@ def test__restore__the_first_term_begins_with_a_copy_that_has_all_of_it(groups: 
     write_backup(tmp_path / "file", Backup(taken_at=0, groups=frozenset({"shop"}), values=values), is_forced=False)
     with Cluster("shop", "a", lease_s=60), Cluster("shop", "b", lease_s=60) as member:
         stock, counts = member.state("stock"), []
-        with member._membership.register_waker(lambda: member.term and counts.append(len(stock))):
+        with member._membership.register_wakeup_callback(lambda: member.term and counts.append(len(stock))):
             # The member reads nothing meanwhile, so the daemon cannot send it all values.
             with member._membership.lock:
                 succeed("restore", tmp_path / "file", "--yes")

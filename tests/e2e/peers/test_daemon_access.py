@@ -21,7 +21,7 @@ def test__any_umask__the_daemons_files_are_private(groups: Groups) -> None:
     finally:
         os.umask(previous)
     shared = {path.name: path.lstat().st_mode & 0o077 for path in (groups.folder, *groups.folder.rglob("*"))}
-    assert control_socket.SOCKET_NAME in shared
+    assert control_socket.CONTROL_SOCKET_NAME in shared
     assert shared == dict.fromkeys(shared, 0)
 
 
@@ -29,7 +29,7 @@ def test__any_umask__the_daemons_files_are_private(groups: Groups) -> None:
 def test__process_of_another_user__is_refused(groups: Groups) -> None:
     assert groups.start_daemon().returncode == 0
     with socket.socket(socket.AF_UNIX) as client:
-        connect_as_other(client, groups.folder / control_socket.SOCKET_NAME)
+        connect_as_other(client, groups.folder / control_socket.CONTROL_SOCKET_NAME)
         with client.makefile("rb") as answers:
             (refusal,) = map(json.loads, answers)
     assert refusal["refused"]["reason"] == "this peers daemon belongs to another user"
@@ -38,6 +38,6 @@ def test__process_of_another_user__is_refused(groups: Groups) -> None:
 @needs_root
 def test__daemon_of_another_user__is_not_trusted(tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as server:
-        listen_as_other(server, tmp_path / control_socket.SOCKET_NAME)
+        listen_as_other(server, tmp_path / control_socket.CONTROL_SOCKET_NAME)
         with pytest.raises(PermissionError, match=f"belongs to uid {NOBODY}"):
             control_socket.connect(str(tmp_path))

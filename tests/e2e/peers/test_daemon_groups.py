@@ -44,7 +44,7 @@ def test__hundreds_of_members_join_at_once__all_know_each_other(groups: Groups) 
         doors = [stack.enter_context(closing(control_socket.connect(str(groups.folder)))) for _ in range(MEMBERS)]
         for number, each in enumerate(doors):
             each.send({"join": {"group": "shop", "identifier": f"m{number}", "lease_s": 60}})
-        known: dict[control_socket.DaemonConnection, set[str]] = {each: set() for each in doors}
+        known: dict[control_socket.PeersDaemonConnection, set[str]] = {each: set() for each in doors}
 
         def is_whole() -> bool:
             for each in select.select(doors, [], [], 1.0)[0]:

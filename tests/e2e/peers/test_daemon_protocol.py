@@ -16,7 +16,7 @@ from testbed.groups import Groups
 from testbed.waiting import PATIENCE_S
 
 from quaestor_actors.cluster import control_socket
-from quaestor_actors.cluster.control_socket import DaemonConnection
+from quaestor_actors.cluster.control_socket import PeersDaemonConnection
 
 DOCUMENT = Path(__file__).parents[3] / "docs/peers-protocol.md"
 
@@ -24,7 +24,7 @@ DOCUMENT = Path(__file__).parents[3] / "docs/peers-protocol.md"
 class Client:
     """A process that speaks the protocol."""
 
-    def __init__(self, connection: DaemonConnection) -> None:
+    def __init__(self, connection: PeersDaemonConnection) -> None:
         self._connection = connection
         self.fields: dict[str, set[str]] = {}
         """The fields of each message so far, by its name."""
@@ -99,7 +99,7 @@ def test__each_message_of_the_daemon_has_the_documented_fields(groups: Groups) -
 
 def test__daemon_refuses_a_connection_before_the_first_message__the_reason_can_be_read(tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as listener:
-        listener.bind(str(tmp_path / control_socket.SOCKET_NAME))
+        listener.bind(str(tmp_path / control_socket.CONTROL_SOCKET_NAME))
         listener.listen()
         with closing(control_socket.connect(str(tmp_path))) as connection:
             accepted, _ = listener.accept()

@@ -14,7 +14,7 @@ from testbed.peer_hosts import PeerHosts
 from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.records import store_file
-from quaestor_actors.adapters.records.runtime_directory import COOKIE_COPY_NAME
+from quaestor_actors.adapters.records.runtime_directory import COOKIE_COPY_FILE_NAME
 from quaestor_actors.cluster import Cluster, ClusterError
 from quaestor_actors.cluster.membership import GroupMembership
 from quaestor_actors.core.location import ClientTls
@@ -101,7 +101,7 @@ def test__the_cluster_gets_hosts_and_then_another_cookie__messages_work(groups: 
         for host, daemon in zip(hosts, (groups, others), strict=True):
             spec = ClusterSpec(name="c", hosts=hosts, host=host.name, stores=(etcd.spec(),))
             mark = mark_of_member(tmp_path / host.name, spec if host.name == "a1" else replace(spec, hosts=()))
-            write_atomically(tmp_path / host.name / COOKIE_COPY_NAME, host.name * 16)
+            write_atomically(tmp_path / host.name / COOKIE_COPY_FILE_NAME, host.name * 16)
             wish = {"group": "shop", "identifier": host.name, "member": mark}
             members.append(GroupMembership(wish, directory=str(daemon.folder)))
         sender, receiver = members
@@ -109,14 +109,14 @@ def test__the_cluster_gets_hosts_and_then_another_cookie__messages_work(groups: 
         receiver.set_message_handler(received.append)
 
         def is_delivered() -> bool:
-            sender.post({"tell": {"to": "a2", "body": "1"}})
+            sender.post_to_daemon({"tell": {"to": "a2", "body": "1"}})
             return bool(received)
 
         try:
             wait_until(lambda: all(len(each.view.peers) == 2 for each in members), what="both members")
             write_atomically(tmp_path / "a2" / store_file.STORES_FILE_NAME, store_file.serialize_stores(spec, {}))
             wait_until(lambda: "other hosts reach" in (others.folder / "daemon.log").read_text(), what="a link")
-            write_atomically(tmp_path / "a2" / COOKIE_COPY_NAME, "a1" * 16)
+            write_atomically(tmp_path / "a2" / COOKIE_COPY_FILE_NAME, "a1" * 16)
             wait_until(is_delivered, what="a message")
         finally:
             for each in members:

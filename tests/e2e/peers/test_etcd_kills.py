@@ -18,7 +18,7 @@ from quaestor_actors.adapters.keeper.maintenance import EtcdMaintainer
 from quaestor_actors.core.etcd import upkeep
 from quaestor_actors.core.etcd.known_bugs import list_workaround_arguments
 from quaestor_actors.core.store import Put, StoreError
-from quaestor_actors.peers.own_etcd import UPKEEP_RULES
+from quaestor_actors.peers.own_etcd import ETCD_MAINTENANCE_RULES
 from quaestor_actors.util.etcd_program import detect_etcd_version
 
 KILLS = 4
@@ -82,7 +82,7 @@ async def write_until_killed(cluster: EtcdCluster, number: int) -> set[str]:
     async def attend(node: EtcdNode) -> None:
         """Do what the peers daemon of each host does."""
         async with connected(cluster, node) as store:
-            caring = asyncio.create_task(EtcdMaintainer(store, UPKEEP_RULES).run())
+            caring = asyncio.create_task(EtcdMaintainer(store, ETCD_MAINTENANCE_RULES).run())
             await is_killed.wait()
             assert caring.cancel()
 
@@ -95,7 +95,7 @@ async def write_until_killed(cluster: EtcdCluster, number: int) -> set[str]:
 def test__a_server_is_killed_under_load__it_has_all_that_was_confirmed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, size: int
 ) -> None:
-    monkeypatch.setattr(upkeep, "CHECK_INTERVAL_S", LOOK_S)
+    monkeypatch.setattr(upkeep, "UPKEEP_CHECK_INTERVAL_S", LOOK_S)
     arguments = list_workaround_arguments(detect_etcd_version(str(program("etcd"))), is_attended=True)
     with run_etcd(tmp_path, *arguments, size=size) as cluster:
         asyncio.run(fill(cluster))

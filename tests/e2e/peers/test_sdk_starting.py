@@ -14,7 +14,7 @@ from testbed.groups import Groups
 from testbed.waiting import wait_until
 
 from quaestor_actors.cluster import Cluster, JoinError, control_socket
-from quaestor_actors.cluster.daemon_starter import DaemonStarter
+from quaestor_actors.cluster.daemon_starter import PeersDaemonStarter
 
 
 def children() -> str:
@@ -25,8 +25,8 @@ def children() -> str:
 def test__only_one_of_many_members_starts_the_daemon(groups: Groups) -> None:
     starts = """
         import sys
-        from quaestor_actors.cluster.daemon_starter import DaemonStarter
-        starter = DaemonStarter(sys.argv[1], needs_etcd=False)
+        from quaestor_actors.cluster.daemon_starter import PeersDaemonStarter
+        starter = PeersDaemonStarter(sys.argv[1], needs_etcd=False)
         starter.poll()
         print("starts it")
         input()
@@ -35,7 +35,7 @@ def test__only_one_of_many_members_starts_the_daemon(groups: Groups) -> None:
     with running(starts, str(groups.folder)) as other:
         assert other.line() == "starts it"
         before = children()
-        waiting = DaemonStarter(str(groups.folder), needs_etcd=False)
+        waiting = PeersDaemonStarter(str(groups.folder), needs_etcd=False)
         waiting.poll()
         assert children() == before
         waiting.close()

@@ -70,7 +70,7 @@ class Story:
 
     def _meddle(self) -> None:
         """Call everything from another thread."""
-        while not self._cluster._membership.is_over:
+        while not self._cluster._membership.has_ended:
             time.sleep(self._chance.uniform(0, 0.2))
             with suppress(ClusterError):
                 self._cluster.update(metadata={"number": self._chance.random()}, standby=self._chance.random() < 0.2)

@@ -163,7 +163,7 @@ def test__changes__go_on_after_any_of_them(pair: tuple[State, State]) -> None:
 
 
 def test__slow_reader__gets_all_changes(pair: tuple[State, State], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(state_copy, "MAX_BUFFERED_BYTES", 2 * state_copy.CHANGE_OVERHEAD_BYTES)
+    monkeypatch.setattr(state_copy, "MAX_BUFFERED_CHANGE_BYTES", 2 * state_copy.CHANGE_OVERHEAD_BYTES)
     stock, other = pair
     changes = stock.changes()
     other["count"] = 0

@@ -151,7 +151,7 @@ def part_of(member: Member, answers: Sequence[str]) -> float:
 def test__member_that_fails_alone__is_ejected_until_it_has_recovered(
     world: World, run: Callable[[], Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(ejection, "MAX_DELAY_S", 2.0)
+    monkeypatch.setattr(ejection, "MAX_EJECTION_DURATION_S", 2.0)
     bad, *good = members = world.start_members(3, run)
     world.start_balancer()
     world.register(members)
@@ -166,7 +166,7 @@ def test__member_that_fails_alone__is_ejected_until_it_has_recovered(
         # Envoy and the SDK's servers can tell the errors of a caller from those of a server.
         for each in world.statuses(bad):
             can_tell = each.counts_failures or each.registration.location.service_name == "envoy"
-            assert (each.errors.total_calls.failed == 0) is (can_tell and status is StatusCode.NOT_FOUND)
+            assert (each.errors.total_calls.failed_calls == 0) is (can_tell and status is StatusCode.NOT_FOUND)
 
     for member in good:
         member.status = StatusCode.OK

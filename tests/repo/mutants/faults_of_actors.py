@@ -60,8 +60,8 @@ FAULTS_OF_ACTORS = (
     Fault(
         name="agent: duplicates are left alone",
         file="actors/agent/adoption.py",
-        old="        processes.end_duplicate(duplicate)\n",
-        new="        pass\n",
+        old="processes.kill_duplicate_process(duplicate)",
+        new="pass",
         tests=_ACTORS,
     ),
     Fault(
@@ -74,7 +74,7 @@ FAULTS_OF_ACTORS = (
     Fault(
         name="root: balancers do not follow the registry",
         file="daemon/root/introductions.py",
-        old="self._owner.send(registry, FollowRegistry(follower=follower))",
+        old="self._owner.send(registry, SubscribeToRegistry(follower=follower))",
         new="pass",
         tests=_ACTORS,
     ),
@@ -102,15 +102,15 @@ FAULTS_OF_ACTORS = (
     Fault(
         name="carrier: an actor that has crashed goes on",
         file="actors/carrier.py",
-        old="reason=reason))\n            self.discard(actor)",
-        new="reason=reason))",
+        old="            self.end_carried_actor(actor)\n",
+        new="",
         tests=_CARRIER,
     ),
     Fault(
         name="carrier: its end leaves the actors that it carried without a process",
         file="core/tree/child_actors.py",
-        old="if c.carrier == event.name and",
-        new="if not c.carrier and c.spec.name != event.name and",
+        old="if c.carrier_name == event.name and c.state not in STATES_WITHOUT_PROCESS",
+        new="if not c.carrier_name and c.spec.name != event.name and c.state not in STATES_WITHOUT_PROCESS",
         tests=_CARRIER,
     ),
     Fault(
@@ -209,8 +209,8 @@ FAULTS_OF_ACTORS = (
     Fault(
         name="health: a silent server counts as healthy",
         file="adapters/health/grpc_health.py",
-        old='                self._report_silence(Health.TIMEOUT, f"no answer {within}")\n',
-        new="                pass\n",
+        old='self._report_unresponsive_server(Health.TIMEOUT, f"no answer {within}")',
+        new="pass",
         tests=_HEALTH,
     ),
     Fault(

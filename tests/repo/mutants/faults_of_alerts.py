@@ -64,18 +64,20 @@ FAULTS_OF_ALERTS = (
         name="alerts: messages are sent before they are written down",
         file="actors/alerts/notifier_actor.py",
         old=(
-            "receiver.outbox = delivery.enqueue_message(receiver.outbox, message, at=observation.at)\n"
+            "receiver.outbox = delivery.enqueue_message(receiver.outbox, message, at=observation.observ"
+            "ed_at)\n"
             "        self._save_state()"
         ),
-        new="receiver.outbox = delivery.enqueue_message(receiver.outbox, message, at=observation.at)",
+        new="receiver.outbox = delivery.enqueue_message(receiver.outbox, message, at=observation.observed_at)",
         tests=_TOLD,
     ),
     Fault(
         name="alerts: the end of a cluster waits for others that may fail",
         file="core/alerts/incidents.py",
         old=(
-            "due_conditions = _select_due_conditions(pending_alerts, state.last_sent_at, now, is_last=o"
-            "bservation.is_last)"
+            "due_conditions = _select_due_conditions(\n"
+            "        pending_alerts, state.last_sent_at, now, is_last=observation.is_cluster_stopping\n"
+            "    )"
         ),
         new="due_conditions = _select_due_conditions(pending_alerts, state.last_sent_at, now, is_last=False)",
         tests=_DECIDED,
@@ -83,14 +85,14 @@ FAULTS_OF_ALERTS = (
     Fault(
         name="alerts: a redirected message is sent to another server",
         file="adapters/alerts/webhook.py",
-        old="urllib.request.build_opener(_NoRedirects)",
-        new="urllib.request.build_opener()",
+        old="with urllib.request.build_opener(_NoRedirectHandler).open(request, timeout=WEBHOOK_TIMEOUT_S):",
+        new="with urllib.request.build_opener().open(request, timeout=WEBHOOK_TIMEOUT_S):",
         tests=_SENT,
     ),
     Fault(
         name="alerts: a refusal shows the secret address",
         file="adapters/alerts/sender_process.py",
-        old="    problem = Masker(hidden).mask(problem)\n",
+        old="    problem = SecretMasker(hidden).mask(problem)\n",
         new="",
         tests=_SENT,
     ),

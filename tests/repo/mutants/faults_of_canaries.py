@@ -12,16 +12,22 @@ FAULTS_OF_CANARIES = (
     Fault(
         name="canaries: failures before a successor took over count for it",
         file="operations/views/canary.py",
-        old="_FIRST_STATES = frozenset({MemberState.STARTING, MemberState.SERVING})",
-        new='_FIRST_STATES = frozenset({MemberState.STARTING, MemberState.SERVING, "successor starting"})',
+        old="_FIRST_STATES_AFTER_CHANGE = frozenset({MemberState.STARTING, MemberState.SERVING})",
+        new=(
+            '_FIRST_STATES_AFTER_CHANGE = frozenset({MemberState.STARTING, MemberState.SERVING, "successor starting"})'
+        ),
         tests=_SHOWN,
     ),
     Fault(
         name="canaries: the end of a former process counts as a failure",
         file="operations/views/canary.py",
         old=(
-            "own = [event for event in events if event.subject == member.member and not event.after.sta"
-            "rtswith(_PREVIOUS_PREFIX)]"
+            "own = [\n"
+            "        event\n"
+            "        for event in events\n"
+            "        if event.subject == member.member and not event.after.startswith(_REPLACED_PROCESS"
+            "_STATE_PREFIX)\n"
+            "    ]"
         ),
         new="own = [event for event in events if event.subject == member.member]",
         tests=_SHOWN,

@@ -18,22 +18,15 @@ FAULTS_OF_CHANGES_BY_PROGRAMS = (
     Fault(
         name="changes: a host that has not obeyed is forgotten",
         file="operations/waiting/outcome.py",
-        old=(
-            '_mark_failed(outcome, f" {change.error}") if change.error else replace(outcome, progress=G'
-            "oalProgress.REACHED)"
-        ),
-        new=(
-            '_mark_failed(outcome, f" {change.error}")\n'
-            "        if change.error and not states\n"
-            "        else replace(outcome, progress=GoalProgress.REACHED)"
-        ),
+        old="if change.error",
+        new="if change.error and not states",
         tests=_OUTCOMES,
     ),
     Fault(
         name="changes: a new agent has started before its members serve",
         file="operations/waiting/outcome.py",
-        old="is_canary or not _has_silent_agent(wanted, tree)",
-        new="True",
+        old="is_reported = is_canary or not _has_unreported_new_agent(wanted, tree)",
+        new="is_reported = True",
         tests=_OUTCOMES,
     ),
     Fault(
@@ -47,10 +40,10 @@ FAULTS_OF_CHANGES_BY_PROGRAMS = (
         name="changes: a member that keeps its process is waited for in vain",
         file="operations/waiting/outcome.py",
         old=(
-            "states = check_goals([host], [replace(goal, has_verdict=is_decided and view is not None) f"
-            "or goal in goals])"
+            "states = check_goals([host], [replace(goal, has_trial_verdict=is_decided and view is not N"
+            "one) for goal in goals])"
         ),
-        new="states = check_goals([host], [replace(goal, has_verdict=False) for goal in goals])",
+        new="states = check_goals([host], [replace(goal, has_trial_verdict=False) for goal in goals])",
         tests=_OUTCOMES,
     ),
     Fault(
@@ -63,8 +56,8 @@ FAULTS_OF_CHANGES_BY_PROGRAMS = (
     Fault(
         name="changes: a script takes the end of the time for success",
         file="web/api/write_operations.py",
-        old="status, problem = HTTP_TIMED_OUT, describe_timeout(last, wait_s)",
-        new="status, problem = HTTP_UNDER_WAY, describe_timeout(last, wait_s)",
+        old="status, problem = HTTP_CHANGE_TIMED_OUT, describe_timeout(last, wait_s)",
+        new="status, problem = HTTP_CHANGE_IN_PROGRESS, describe_timeout(last, wait_s)",
         tests=_OPERATING,
     ),
     Fault(
@@ -77,7 +70,7 @@ FAULTS_OF_CHANGES_BY_PROGRAMS = (
     Fault(
         name="changes: each client that waits asks the cluster by itself",
         file="web/api/write_operations.py",
-        old="if (directory, has_others) not in _pending_polls:",
+        old="if (directory, has_others) not in _pending_host_polls:",
         new="if True:",
         tests=_OPERATING,
     ),
@@ -86,10 +79,11 @@ FAULTS_OF_CHANGES_BY_PROGRAMS = (
         file="operations/actions/host_rollout.py",
         old=(
             "is_tried = last.former is not None and (\n"
-            "        last.result not in FAILED_RESULTS or last.result == ConfigurationOutcome.PAUSED\n"
+            "        last.result not in FAILED_CONFIG_OUTCOMES or last.result == ConfigurationOutcome.P"
+            "AUSED\n"
             "    )"
         ),
-        new="is_tried = last.result not in FAILED_RESULTS or last.result == ConfigurationOutcome.PAUSED",
+        new="is_tried = last.result not in FAILED_CONFIG_OUTCOMES or last.result == ConfigurationOutcome.PAUSED",
         tests=_OPERATING,
     ),
     Fault(
@@ -102,15 +96,20 @@ FAULTS_OF_CHANGES_BY_PROGRAMS = (
     Fault(
         name="changes: nobody has restarted a member",
         file="daemon/root/operator_requests.py",
-        old="CommandMembers(command=request.command, members=members, by=request.by, record=record)",
-        new="CommandMembers(command=request.command, members=members, record=record)",
+        old=(
+            "command = CommandMembers(\n"
+            "                command=request.command, members=members, requested_by=request.by, backup_"
+            "job_history=record\n"
+            "            )"
+        ),
+        new="command = CommandMembers(command=request.command, members=members, backup_job_history=record)",
         tests=_OPERATING,
     ),
     Fault(
         name="changes: a rolling restart is always by hand",
         file="core/agent/group.py",
-        old="rollout = Rollout(reason=event.reason, remaining_members=names, number=self._group.rollout.number + 1)",
-        new="rollout = Rollout(remaining_members=names, number=self._group.rollout.number + 1)",
+        old="rollout = Rollout(reason=event.reason, remaining_members=names, number=self._state.rollout.number + 1)",
+        new="rollout = Rollout(remaining_members=names, number=self._state.rollout.number + 1)",
         tests=_OPERATING,
     ),
     Fault(

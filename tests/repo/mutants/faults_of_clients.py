@@ -12,8 +12,8 @@ FAULTS_OF_CLIENTS = (
     Fault(
         name="client: a retry goes to the location that failed",
         file="client/routing.py",
-        old="location = yield AskBalancer(ejected | avoided, timeout_s)",
-        new="location = yield AskBalancer(ejected, timeout_s)",
+        old="location = yield AskBalancerStep(ejected | avoided, timeout_s)",
+        new="location = yield AskBalancerStep(ejected, timeout_s)",
         tests=_CALLS,
     ),
     Fault(
@@ -26,8 +26,12 @@ FAULTS_OF_CLIENTS = (
     Fault(
         name="client: a call with a stream of requests is retried",
         file="client/balanced_channel.py",
-        old='self._caller, _make_binder("stream_unary", method, serializers, more), max_tries=None',
-        new='self._caller, _make_binder("stream_unary", method, serializers, more), max_tries=self._max_tries',
+        old=('self._call_router, _make_grpc_method_factory("stream_unary", method, serializers, more), max_tries=None'),
+        new=(
+            "self._call_router,\n"
+            '            _make_grpc_method_factory("stream_unary", method, serializers, more),\n'
+            "            max_tries=self._max_tries,"
+        ),
         tests=_CALLS,
     ),
     Fault(
@@ -40,7 +44,7 @@ FAULTS_OF_CLIENTS = (
     Fault(
         name="client: a failed connection is closed during other calls",
         file="client/connections.py",
-        old="ended = [one for one in self._retired_channels if not one.calls]",
+        old="ended = [one for one in self._retired_channels if not one.running_calls]",
         new="ended = list(self._retired_channels)",
         tests=_CHOICE,
     ),
@@ -49,8 +53,9 @@ FAULTS_OF_CLIENTS = (
         file="client/connections.py",
         old=(
             "idle = [\n"
-            "                one for one in self._active_channels.values() if not one.calls and now - o"
-            "ne.idle_since > self._idle_s\n"
+            "                one\n"
+            "                for one in self._active_channels.values()\n"
+            "                if not one.running_calls and now - one.idle_since > self._idle_s\n"
             "            ]"
         ),
         new="idle = [one for one in self._active_channels.values() if now - one.idle_since > self._idle_s]",

@@ -21,8 +21,8 @@ FAULTS_OF_COMMANDS = (
     Fault(
         name="commands: a member that was given up is no failure beside others that serve",
         file="operations/waiting/outcome.py",
-        old="if _has_progress(states, GoalProgress.FAILED):",
-        new="if not _has_progress(states, GoalProgress.REACHED):",
+        old="if _has_goal_with_progress(states, GoalProgress.FAILED):",
+        new="if not _has_goal_with_progress(states, GoalProgress.REACHED):",
         tests=_COMMANDING,
     ),
     Fault(
@@ -111,7 +111,7 @@ FAULTS_OF_COMMANDS = (
     Fault(
         name="plan: the second of two passwords in a command line is shown",
         file="core/secrets/configuration_masking.py",
-        old="return _mask_password(word[: found.end()], hide) + hide(word[found.end() :])",
+        old="return _mask_url_password(word[: found.end()], hide) + hide(word[found.end() :])",
         new="return word[: found.end()] + hide(word[found.end() :])",
         tests=("tests/unit/core/secrets/test_secrets.py",),
     ),

@@ -12,29 +12,35 @@ FAULTS_OF_ETCD = (
     Fault(
         name="etcd: a timer saves the database in the midst of a change",
         file="core/etcd/known_bugs.py",
-        old="return _ATTENDED_ARGUMENTS if is_attended else UNATTENDED_ARGUMENTS",
+        old="return _DAEMON_WORKAROUND_ARGUMENTS if is_attended else STANDALONE_WORKAROUND_ARGUMENTS",
         new="return ()",
         tests=_CARE,
     ),
     Fault(
         name="etcd: a change counts as confirmed before it is on the disk",
         file="adapters/etcd/store.py",
-        old="connection.confirms_before_sync = is_old and await self._read_sole_member_term() is not None",
-        new="connection.confirms_before_sync = False and await self._read_sole_member_term() is not None",
+        old="connection.confirms_writes_before_fsync = is_old and await self._read_sole_member_term() is not None",
+        new="connection.confirms_writes_before_fsync = False and await self._read_sole_member_term() is not None",
         tests=("tests/unit/adapters/etcd/test_store_etcd_stale_leader.py",),
     ),
     Fault(
         name="etcd: many changes are forgotten at once",
         file="core/etcd/upkeep.py",
-        old="return (*range(state.compacted_revision + COMPACTION_BATCH, oldest, COMPACTION_BATCH), oldest)",
+        old=(
+            "return (*range(state.compacted_revision + COMPACTION_BATCH_REVISIONS, oldest, COMPACTION_B"
+            "ATCH_REVISIONS), oldest)"
+        ),
         new="return (oldest,)",
         tests=_UPKEEP,
     ),
     Fault(
         name="etcd: the history is limited by count alone",
         file="core/etcd/upkeep.py",
-        old="(growth > rules.history_bytes or status.is_full)",
-        new="status.is_full",
+        old=(
+            "is_large = status.revision > state.compacted_revision and (growth > rules.max_history_byte"
+            "s or status.is_full)"
+        ),
+        new="is_large = status.revision > state.compacted_revision and status.is_full",
         tests=_UPKEEP,
     ),
     Fault(

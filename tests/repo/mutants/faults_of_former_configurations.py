@@ -73,7 +73,7 @@ FAULTS_OF_FORMER_CONFIGURATIONS = (
     Fault(
         name="former configurations: members start in the present release",
         file="adapters/members/launching.py",
-        old="        spec = pin_to_release(spec)\n",
+        old="        spec = pin_symlinks_to_release(spec)\n",
         new="",
         tests=_AGAIN,
     ),
@@ -101,8 +101,8 @@ FAULTS_OF_FORMER_CONFIGURATIONS = (
     Fault(
         name="former configurations: a changed secret is no difference",
         file="config/difference.py",
-        old="for group in SequenceMatcher(None, old, new).get_grouped_opcodes(_CONTEXT_LINES):",
-        new="for group in SequenceMatcher(None, old_masked, new_masked).get_grouped_opcodes(_CONTEXT_LINES):",
+        old="for group in SequenceMatcher(None, old, new).get_grouped_opcodes(_DIFF_CONTEXT_LINES):",
+        new="for group in SequenceMatcher(None, old_masked, new_masked).get_grouped_opcodes(_DIFF_CONTEXT_LINES):",
         tests=("tests/unit/config/test_difference.py",),
     ),
 )

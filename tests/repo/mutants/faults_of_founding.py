@@ -27,13 +27,8 @@ FAULTS_OF_FOUNDING = (
     Fault(
         name="hosts: a founding that has failed is never given up",
         file="core/etcd/founding.py",
-        old=(
-            "own.status is DataStatus.FOUNDING and not silent and not _may_founding_succeed(own.founder"
-            "s, hosts, answers)"
-        ),
-        new=(
-            "own.status is DataStatus.EMPTY and not silent and not _may_founding_succeed(own.founders, hosts, answers)"
-        ),
+        old="            own.status is DataStatus.FOUNDING\n",
+        new="            own.status is DataStatus.EMPTY\n",
         tests=_HOSTS,
     ),
     Fault(
@@ -46,7 +41,7 @@ FAULTS_OF_FOUNDING = (
     Fault(
         name="hosts: a new member whose answer was lost waits for a majority that needs it",
         file="core/etcd/founding.py",
-        old="if invites := tuple(each for each, report in answers.items() if ticket in report.invited_tickets):",
+        old="if invites := tuple(each for each, report in answers.items() if ticket in report.admitted_tickets):",
         new="if invites := tuple(each for each, report in answers.items() if ticket in report.hosts):",
         tests=_HOSTS,
     ),

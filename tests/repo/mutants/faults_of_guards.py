@@ -37,10 +37,12 @@ FAULTS_OF_GUARDS = (
         name="seal: a sender is forgotten while its frames are fresh",
         file="transport/sealing.py",
         old=(
-            "if len(self._windows_by_sender) < MAX_SENDERS and oldest.last_received_at > now - MAX_AGE_"
-            "S - self._skew_s:"
+            "if (\n"
+            "                len(self._windows_by_sender) < MAX_TRACKED_SENDERS\n"
+            "                and oldest.last_received_at > now - MAX_FRAME_AGE_S - self._skew_s\n"
+            "            ):"
         ),
-        new="if len(self._windows_by_sender) < MAX_SENDERS and oldest.last_received_at > now - self._skew_s:",
+        new=("if len(self._windows_by_sender) < MAX_TRACKED_SENDERS and oldest.last_received_at > now - self._skew_s:"),
         tests=("tests/unit/transport/test_sealing.py",),
     ),
     Fault(
@@ -60,8 +62,8 @@ FAULTS_OF_GUARDS = (
     Fault(
         name="seal: all senders have one name",
         file="transport/sealing.py",
-        old="self._sender_id = os.urandom(SENDER_BYTES)",
-        new="self._sender_id = bytes(SENDER_BYTES)",
+        old="self._sender_id = os.urandom(SENDER_ID_BYTES)",
+        new="self._sender_id = bytes(SENDER_ID_BYTES)",
         tests=("tests/unit/transport/test_sealing.py",),
     ),
     Fault(
@@ -109,8 +111,10 @@ FAULTS_OF_GUARDS = (
     Fault(
         name="balancer: requests may have any size",
         file="adapters/balancing/frontend.py",
-        old='_length", MAX_REQUEST_SIZE)',
-        new='_length", -1)',
+        old=(
+            'options = (("grpc.so_reuseport", int(is_shared)), ("grpc.max_receive_message_length", MAX_REQUEST_BYTES))'
+        ),
+        new='options = (("grpc.so_reuseport", int(is_shared)), ("grpc.max_receive_message_length", -1))',
         tests=("tests/unit/adapters/balancing/test_frontend.py",),
     ),
     Fault(
@@ -123,8 +127,8 @@ FAULTS_OF_GUARDS = (
     Fault(
         name="tls: clients need no certificate",
         file="adapters/connections/tls.py",
-        old="            self._files.roots is not None,\n",
-        new="            False,\n",
+        old="self._files.ca_file is not None,",
+        new="False,",
         tests=("tests/unit/adapters/connections/test_tls.py",),
     ),
     Fault(

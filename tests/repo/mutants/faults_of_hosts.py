@@ -27,8 +27,10 @@ FAULTS_OF_HOSTS = (
     Fault(
         name="hosts: a root that was replaced is not taken",
         file="core/hosts/membership.py",
-        old="root_address=None if version_error else capabilities.get(ROOT_CAPABILITY),",
-        new="root_address=None if version_error else before.root_address or capabilities.get(ROOT_CAPABILITY),",
+        old="root_address=None if version_error else capabilities.get(ROOT_ADDRESS_CAPABILITY),",
+        new=(
+            "root_address=None if version_error else before.root_address or capabilities.get(ROOT_ADDRESS_CAPABILITY),"
+        ),
         tests=_MEMBERSHIP,
     ),
     Fault(
@@ -41,7 +43,12 @@ FAULTS_OF_HOSTS = (
     Fault(
         name="inquiry: a lost host is waited for",
         file="actors/hosts/hosts_actor.py",
-        old="self._pending_requests[number] = replace(pending, inquiry=inquiry.drop_host(pending.inquiry, name))",
+        old=(
+            "self._pending_requests[number] = replace(\n"
+            "                pending, host_answers=inquiry.stop_waiting_for_host(pending.host_answers, "
+            "name)\n"
+            "            )"
+        ),
         new="self._pending_requests[number] = pending",
         tests=_INQUIRY,
     ),
@@ -49,7 +56,7 @@ FAULTS_OF_HOSTS = (
         name="inquiry: an answer that comes late is shown as the present one",
         file="actors/hosts/hosts_actor.py",
         old="hosts.append(replace(view, is_current=host.name in answers))",
-        new="hosts.append(replace(view, is_current=host.name in self._last_trees))",
+        new="hosts.append(replace(view, is_current=host.name in self._last_tree_views_by_host))",
         tests=_INQUIRY,
     ),
     Fault(
@@ -139,7 +146,7 @@ FAULTS_OF_HOSTS = (
     Fault(
         name="carried files: a host of the first release is asked",
         file="actors/hosts/hosts_actor.py",
-        old="reached = [name for name in asks if name in roots and self._understands_request(name, asks[name])]",
+        old="reached = [name for name in asks if name in roots and self._can_host_handle_request(name, asks[name])]",
         new="reached = [name for name in asks if name in roots]",
         tests=_INQUIRY,
     ),
@@ -156,11 +163,15 @@ FAULTS_OF_HOSTS = (
         old=(
             "raised = {\n"
             "        item: count\n"
-            "        for item, count in own.counts.items()\n"
-            "        if item not in agreement.changed_items and count > agreement.counts.get(item, 0)\n"
+            "        for item, count in own.count_by_item.items()\n"
+            "        if item not in agreement.changed_items and count > agreement.count_by_item.get(ite"
+            "m, 0)\n"
             "    }"
         ),
-        new="raised = {item: count for item, count in own.counts.items() if count > agreement.counts.get(item, 0)}",
+        new=(
+            "raised = {item: count for item, count in own.count_by_item.items() if count > agreement.co"
+            "unt_by_item.get(item, 0)}"
+        ),
         tests=_CONFIGURATIONS,
     ),
     Fault(
@@ -195,8 +206,8 @@ FAULTS_OF_HOSTS = (
     Fault(
         name="agreement: a host that is not listed keeps the coordination",
         file="core/hosts/roles.py",
-        old=" or self.is_unlisted(found.value):",
-        new=":",
+        old="if found is None or self.is_host_not_in_agreement(found.value):",
+        new="if found is None:",
         tests=_CONFIGURATIONS,
     ),
     Fault(

@@ -32,7 +32,7 @@ FAULTS_OF_HUNG_PATHS = (
     Fault(
         name="hung: a guessed number overwrites the history",
         file="adapters/records/history.py",
-        old="if each.number not in self._guessed_numbers or each.number not in written:",
+        old="if each.number not in self._provisional_entry_numbers or each.number not in written:",
         new="if True:",
         tests=_FILES,
     ),
@@ -46,8 +46,8 @@ FAULTS_OF_HUNG_PATHS = (
     Fault(
         name="hung: a wait for a disk never counts as hung",
         file="core/tree/hang_detection.py",
-        old="if asleep_s >= MAX_SLEEP_S or blocked_s >= MAX_DISK_WAIT_S:",
-        new="if asleep_s >= MAX_SLEEP_S:",
+        old="if asleep_s >= MAX_OVERDUE_SLEEP_S or blocked_s >= MAX_DISK_WAIT_S:",
+        new="if asleep_s >= MAX_OVERDUE_SLEEP_S:",
         tests=("tests/unit/core/tree/test_many_child_actors.py",),
     ),
     Fault(

@@ -8,8 +8,8 @@ FAULTS_OF_JOBS = (
     Fault(
         name="jobs: any running run in the store lets the next one start",
         file="core/job/runs.py",
-        old="is_safe = not self._rules.is_floating or self.job.stored_run == run",
-        new="is_safe = not self._rules.is_floating or self.job.stored_run is not None",
+        old="is_safe = not self._rules.is_floating or self.job.run_stored_in_etcd == run",
+        new="is_safe = not self._rules.is_floating or self.job.run_stored_in_etcd is not None",
         tests=("tests/unit/actors/agent/test_jobs.py",),
     ),
     Fault(

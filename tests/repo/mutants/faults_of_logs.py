@@ -11,8 +11,12 @@ FAULTS_OF_LOGS = (
     Fault(
         name="logs: another file of a member is taken for its log",
         file="adapters/output/output_file.py",
-        old="name.name.startswith(path.name) and name.parent == path.parent.resolve()",
-        new="name.parent == path.parent.resolve()",
+        old=(
+            "return _is_memory_buffer_of_log(name, path) or (\n"
+            "        name.name.startswith(path.name) and name.parent == path.parent.resolve()\n"
+            "    )"
+        ),
+        new="return _is_memory_buffer_of_log(name, path) or (name.parent == path.parent.resolve())",
         tests=_FILES,
     ),
     Fault(
@@ -53,8 +57,8 @@ FAULTS_OF_LOGS = (
     Fault(
         name="events: waiting events are lost",
         file="actors/event_ring.py",
-        old="self._retry_at = now + RETRY_S",
-        new="self._retry_at = now + RETRY_S\n            self._pending_events.clear()",
+        old="self._retry_at = now + WRITE_RETRY_INTERVAL_S",
+        new="self._retry_at = now + WRITE_RETRY_INTERVAL_S\n            self._pending_events.clear()",
         tests=("tests/unit/actors/test_event_rings.py",),
     ),
 )

@@ -26,15 +26,15 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="an error counts although the program went on after it",
         file="core/member/last_error.py",
-        old="elif line.kind is _LineKind.ORDINARY or (others := others + 1) > _MAX_TRAILING_LINES:",
-        new="elif (others := others + 1) > _MAX_TRAILING_LINES:",
+        old="elif line.kind is _LineKind.ORDINARY or (others := others + 1) > _MAX_LINES_AFTER_ERROR:",
+        new="elif (others := others + 1) > _MAX_LINES_AFTER_ERROR:",
         tests=("tests/unit/core/member/test_last_error.py",),
     ),
     Fault(
         name="an error counts however old it is",
         file="actors/agent/member_outputs.py",
-        old=" or self._is_silent or is_old:",
-        new=" or self._is_silent:",
+        old="if ending.reason.startswith(_EXTERNAL_KILL_REASONS) or self._has_no_new_output or is_old:",
+        new="if ending.reason.startswith(_EXTERNAL_KILL_REASONS) or self._has_no_new_output:",
         tests=("tests/unit/actors/agent/test_member_outputs.py",),
     ),
     Fault(
@@ -130,22 +130,22 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="killed only once",
         file="core/member/lifecycle.py",
-        old="killed = replace(member, state=MemberState.STOPPING, deadline=now + KILL_RETRY_S)",
+        old="killed = replace(member, state=MemberState.STOPPING, deadline=now + KILL_RETRY_DELAY_S)",
         new="killed = replace(member, state=MemberState.STOPPING, deadline=None)",
         tests=_MEMBERS,
     ),
     Fault(
         name="a foreign process gets a signal",
         file="core/member/lifecycle.py",
-        old="    if not member.foreign:\n",
-        new="    if not member.foreign or member.process is not None:\n",
+        old="if not member.has_foreign_process:",
+        new="if not member.has_foreign_process or member.process is not None:",
         tests=_MEMBERS,
     ),
     Fault(
         name="a stopped member is restarted when its process ends",
         file="core/member/lifecycle.py",
-        old="if not member.wanted:",
-        new="if not member.wanted and is_normal:",
+        old="if not member.should_run:",
+        new="if not member.should_run and is_normal:",
         tests=_MEMBERS,
     ),
     Fault(
@@ -167,7 +167,7 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="failures are never forgiven",
         file="core/member/lifecycle.py",
-        old="return _reset_failure_counts(member) if member.failures and is_stable else member",
+        old="return _reset_failure_counts(member) if member.consecutive_failures and is_stable else member",
         new="return member",
         tests=_RECYCLING,
     ),
@@ -198,15 +198,15 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="a degraded member gets no second deadline",
         file="core/member/lifecycle.py",
-        old="    again = replace(member, check_pending=True, deadline=now + rules.probe_interval_s)",
-        new="    again = replace(member, check_pending=True, deadline=None)",
+        old="again = replace(member, is_check_pending=True, deadline=now + rules.probe_interval_s)",
+        new="again = replace(member, is_check_pending=True, deadline=None)",
         tests=_MEMBERS,
     ),
     Fault(
         name="back-off is reset by serving at all",
         file="core/member/lifecycle.py",
-        old="failed_starts=failed_starts, failed_checks=0)",
-        new="failed_starts=failed_starts, failed_checks=0, failures=0)",
+        old="healthy = replace(member, failed_starts=failed_starts, failed_checks=0)",
+        new="healthy = replace(member, failed_starts=failed_starts, failed_checks=0, consecutive_failures=0)",
         tests=_MEMBERS,
     ),
     Fault(
@@ -247,8 +247,8 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="a successor does not repeat the signal to a stopping member",
         file="core/member/lifecycle.py",
-        old="return (*_build_withdraw_effects(member), end)",
-        new="return _build_withdraw_effects(member)",
+        old="return (*_build_out_of_service_effects(member), end)",
+        new="return _build_out_of_service_effects(member)",
         tests=_MEMBERS,
     ),
     Fault(
@@ -262,20 +262,22 @@ FAULTS_OF_MEMBERS = (
         name="a stopped member does not stay stopped",
         file="core/member/lifecycle.py",
         old=(
-            "member = replace(\n"
-            "        member, wanted=False, planned=False, forced=forced, afterwards=fact.final_state, h"
-            "as_failed_run=False\n"
-            "    )"
+            "member,\n"
+            "        should_run=False,\n"
+            "        is_restart_planned=False,\n"
+            "        is_stop_forced=forced,\n"
+            "        afterwards=fact.final_state,\n"
+            "        has_failed_run=False,"
         ),
         new=(
-            "member = replace(member, planned=False, forced=forced, afterwards=fact.final_state, has_failed_run=False)"
+            "member, is_restart_planned=False, is_stop_forced=forced, afterwards=fact.final_state, has_failed_run=False"
         ),
         tests=_MEMBERS,
     ),
     Fault(
         name="a stop during the start is forgotten",
         file="core/member/lifecycle.py",
-        old="return _kill_process(running, now) if member.forced else _send_stop_signal(running, now, rules)",
+        old=("return _kill_process(running, now) if member.is_stop_forced else _send_stop_signal(running, now, rules)"),
         new="return running, ()",
         tests=_MEMBERS,
     ),

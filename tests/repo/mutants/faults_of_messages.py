@@ -11,14 +11,14 @@ FAULTS_OF_MESSAGES = (
     Fault(
         name="messages: a later member of the same name handles what the former one may have handled",
         file="cluster/inbox.py",
-        old='return envelope["is_repeat"] and not envelope["to_leader"] and asked_at < self._begun_at',
-        new='return False and not envelope["to_leader"] and asked_at < self._begun_at',
+        old='return envelope["is_repeat"] and not envelope["to_leader"] and asked_at < self._created_at',
+        new='return False and not envelope["to_leader"] and asked_at < self._created_at',
         tests=_ONE_MACHINE,
     ),
     Fault(
         name="messages: a message is forgotten when its sender gives up",
         file="cluster/inbox.py",
-        old='heappush(self._key_expiries, (envelope["until"] + KEY_RETENTION_S, key))',
+        old='heappush(self._key_expiries, (envelope["until"] + DEDUPLICATION_RETENTION_S, key))',
         new='heappush(self._key_expiries, (envelope["until"], key))',
         tests=_ONE_MACHINE,
     ),

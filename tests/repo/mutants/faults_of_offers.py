@@ -11,7 +11,7 @@ FAULTS_OF_OFFERS = (
     Fault(
         name="offers: a successor takes over without an answer",
         file="core/agent/group.py",
-        old="case SuccessorOutcome.TAKES_OVER if self._awaits_offer(name):",
+        old="case SuccessorOutcome.TAKES_OVER if self._needs_balancer_confirmation(name):",
         new="case SuccessorOutcome.TAKES_OVER if False:",
         tests=_TREE,
     ),
@@ -39,7 +39,7 @@ FAULTS_OF_OFFERS = (
     Fault(
         name="offers: the next supervisor forgets what is unconfirmed",
         file="adapters/records/state_file.py",
-        old='"unconfirmed": sorted(group.offers.unconfirmed_members),',
+        old='"unconfirmed": sorted(group.pending_offers.unconfirmed_members),',
         new='"unconfirmed": [],',
         tests=_TREE,
     ),
@@ -58,22 +58,22 @@ FAULTS_OF_OFFERS = (
     Fault(
         name="offers: a port that is handed over is withheld",
         file="adapters/balancing/balancer.py",
-        old="MAX_SUCCESSOR_ATTEMPTS = 3",
-        new="MAX_SUCCESSOR_ATTEMPTS = 0",
+        old="MAX_RECONNECTS_TO_FIND_SUCCESSOR = 3",
+        new="MAX_RECONNECTS_TO_FIND_SUCCESSOR = 0",
         tests=("tests/unit/adapters/balancing/test_objections.py",),
     ),
     Fault(
         name="failing calls: a doubt holds up no member",
         file="core/agent/trial.py",
-        old="if trial.may_fail_more_calls:",
+        old="if trial.seems_to_raise_error_rate:",
         new="if False:",
         tests=_CALLS,
     ),
     Fault(
         name="failing calls: a doubt holds up no commit",
         file="core/agent/trial.py",
-        old="if trial.unproven_since or trial.may_fail_more_calls:",
-        new="if trial.unproven_since:",
+        old="if trial.unproven_switch_times or trial.seems_to_raise_error_rate:",
+        new="if trial.unproven_switch_times:",
         tests=_CALLS,
     ),
     Fault(
@@ -81,8 +81,8 @@ FAULTS_OF_OFFERS = (
         file="core/agent/successors.py",
         old=(
             "may_take_over = not is_on_trial or (\n"
-            "        change.is_proven and change.stage is TrialStage.REPLACE and not change.may_fail_mo"
-            "re_calls\n"
+            "        change.is_proven and change.stage is TrialStage.REPLACE and not change.seems_to_ra"
+            "ise_error_rate\n"
             "    )"
         ),
         new="may_take_over = not is_on_trial or (change.is_proven and change.stage is TrialStage.REPLACE)",
@@ -98,7 +98,7 @@ FAULTS_OF_OFFERS = (
     Fault(
         name="failing calls: the old version's latest calls do not count",
         file="core/agent/failing_calls.py",
-        old="if not _has_higher_error_rate(own, old.latest_calls, old.margin):",
+        old="if not _has_higher_error_rate(own, old.recent_calls, old.margin):",
         new="if False:",
         tests=_CALLS,
     ),
@@ -112,7 +112,10 @@ FAULTS_OF_OFFERS = (
     Fault(
         name="failing calls: the next supervisor forgets the old version",
         file="adapters/records/state_file.py",
-        old=('"former_calls": {service: list(calls) for service, calls in group.call_watch.final_old_calls.items()},'),
+        old=(
+            '"former_calls": {service: list(calls) for service, calls in group.call_monitor.final_old_v'
+            "ersion_calls.items()},"
+        ),
         new='"former_calls": {service: list(calls) for service, calls in ()},',
         tests=_CALLS,
     ),

@@ -10,7 +10,7 @@ FAULTS_OF_ORCA = (
     Fault(
         name="orca: a member that fails at once looks like a fast one",
         file="worker/results.py",
-        old="if is_late or code in SERVER_ERRORS:",
+        old="if is_late or code in SERVER_ERROR_CODES:",
         new="if is_late:",
         tests=_REPORTS,
     ),
@@ -38,20 +38,20 @@ FAULTS_OF_ORCA = (
     Fault(
         name="orca: the first requests after a start decide about the weight",
         file="worker/throughput.py",
-        old="FIRST_REPORT_S = 1.0",
-        new="FIRST_REPORT_S = 0.01",
+        old="MIN_STARTUP_WINDOW_S = 1.0",
+        new="MIN_STARTUP_WINDOW_S = 0.01",
         tests=_REPORTS,
     ),
     Fault(
         name="balancing: long calls skip the balancer although other hosts call, too",
         file="client/choice.py",
         old=(
-            "self._is_only_client = (\n"
-            "            is_explained and self._recent_host_calls >= ONLY_CLIENT_FRACTION * self._recen"
-            "t_service_calls\n"
+            "self._is_sole_client_host = (\n"
+            "            is_explained and self._recent_host_calls >= SOLE_CLIENT_CALL_FRACTION * self._"
+            "recent_service_calls\n"
             "        )"
         ),
-        new="self._is_only_client = is_explained",
+        new="self._is_sole_client_host = is_explained",
         tests=("tests/unit/client/test_client_choice.py",),
     ),
     Fault(
@@ -59,8 +59,9 @@ FAULTS_OF_ORCA = (
         file="client/choice.py",
         old=(
             "return member.running_calls + (\n"
-            "            0 if member.row is None else self._host_calls.count_other_processes_calls(memb"
-            "er.row)\n"
+            "            0\n"
+            "            if member.host_table_row is None\n"
+            "            else self._host_call_table.count_other_processes_calls(member.host_table_row)\n"
             "        )"
         ),
         new="return member.running_calls + (0)",
@@ -69,22 +70,27 @@ FAULTS_OF_ORCA = (
     Fault(
         name="balancing: errors of the caller eject a member",
         file="client/routing.py",
-        old="else code in SERVER_ERRORS",
-        new="else code is not grpc.StatusCode.OK",
+        old="has_failed = None if code is None or code is grpc.StatusCode.CANCELLED else code in SERVER_ERROR_CODES",
+        new=(
+            "has_failed = None if code is None or code is grpc.StatusCode.CANCELLED else code is not grpc.StatusCode.OK"
+        ),
         tests=("tests/unit/client/test_client_members.py",),
     ),
     Fault(
         name="balancing: a hung balancer takes the whole time of a call",
         file="client/routing.py",
-        old="DISCOVERY_TIME_FRACTION = 0.25",
-        new="DISCOVERY_TIME_FRACTION = 1.0",
+        old="DISCOVERY_TIMEOUT_FRACTION = 0.25",
+        new="DISCOVERY_TIMEOUT_FRACTION = 1.0",
         tests=("tests/unit/client/test_client_outages.py",),
     ),
     Fault(
         name="balancing: members that fail alike are ejected",
         file="core/balancing/ejection.py",
-        old="siblings = compared = self._pool_calls.subtract(run.pool_calls_before).subtract(run.own_calls)",
-        new="siblings = compared = CallCounts(self._pool_calls.ended, 0)",
+        old=(
+            "siblings = compared = self._healthy_member_calls.subtract(run.healthy_calls_at_start).subt"
+            "ract(run.member_calls)"
+        ),
+        new="siblings = compared = CallCounts(self._healthy_member_calls.ended, 0)",
         tests=("tests/unit/core/balancing/test_ejection.py",),
     ),
 )

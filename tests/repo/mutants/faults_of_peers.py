@@ -11,15 +11,22 @@ FAULTS_OF_PEERS = (
     Fault(
         name="peers: a member leads while its key is being deleted",
         file="core/peers/own_member.py",
-        old='local = replace(local, has_stopped=True, stop_reason=local.stop_reason or "it did not answer")',
+        old=('local = replace(local, has_stopped_leading=True, stop_reason=local.stop_reason or "it did not answer")'),
         new="pass",
         tests=_TERMS,
     ),
     Fault(
         name="peers: late requests of the daemon before take effect",
         file="core/peers/own_member.py",
-        old="mod_revision=state.daemon_revision))\n    request =",
-        new="mod_revision=state.daemon_revision))\n    conditions.pop()\n    request =",
+        old=(
+            "HasRevision(key=keys.build_daemon_key(state.lease.number), mod_revision=state.daemon_key_revision)\n    )"
+        ),
+        new=(
+            "HasRevision(key=keys.build_daemon_key(state.lease.number), mod_revision=state.daemon_key_r"
+            "evision)\n"
+            "    )\n"
+            "    conditions.pop()"
+        ),
         tests=_TERMS,
     ),
     Fault(
@@ -51,18 +58,22 @@ FAULTS_OF_PEERS = (
         file="core/peers/own_member.py",
         old=(
             "return (\n"
-            "        0.0 if state.lease is None else min(state.lease.ends_at, local.last_heartbeat_at +"
-            " rules.ttl_s) - rules.margin_s\n"
+            "        0.0\n"
+            "        if state.lease is None\n"
+            "        else min(state.lease.expires_at, local.last_heartbeat_at + rules.ttl_s) - rules.le"
+            "ase_margin_s\n"
             "    )"
         ),
-        new="return 0.0 if state.lease is None else min(state.lease.ends_at, local.last_heartbeat_at + rules.ttl_s)",
+        new=(
+            "return 0.0 if state.lease is None else min(state.lease.expires_at, local.last_heartbeat_at + rules.ttl_s)"
+        ),
         tests=_TERMS,
     ),
     Fault(
         name="peers: a lease is counted from the answer of etcd",
         file="core/follower.py",
-        old="ends_at=asked_at + min(",
-        new="ends_at=now + min(",
+        old="lease = GrantedLease(number=event.lease, expires_at=asked_at + min(event.ttl_s, rules.ttl_s))",
+        new="lease = GrantedLease(number=event.lease, expires_at=now + min(event.ttl_s, rules.ttl_s))",
         tests=_TERMS,
     ),
     Fault(
@@ -82,8 +93,8 @@ FAULTS_OF_PEERS = (
     Fault(
         name="peers: without etcd, the daemon is busy with a timer",
         file="core/follower.py",
-        old="if state.next_follow_at is not None and now >= state.next_follow_at:",
-        new="if state.next_follow_at is not None and now >= state.next_follow_at and may_list:",
+        old="if state.next_list_or_watch_at is not None and now >= state.next_list_or_watch_at:",
+        new="if state.next_list_or_watch_at is not None and now >= state.next_list_or_watch_at and may_list:",
         tests=_TERMS,
     ),
     Fault(
@@ -107,7 +118,7 @@ FAULTS_OF_PEERS = (
     Fault(
         name="peers: a host is lost after one late answer",
         file="core/peers/host_watch.py",
-        old="if answer is known.state or 0 < misses < MISSES_UNTIL_LOST:",
+        old="if answer is known.state or 0 < misses < MISSED_CHECKS_UNTIL_HOST_LOST:",
         new="if answer is known.state or 0 < misses < 1:",
         tests=("tests/unit/core/peers/test_peers_host_watch.py",),
     ),

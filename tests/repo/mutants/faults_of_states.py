@@ -32,7 +32,7 @@ FAULTS_OF_STATES = (
     Fault(
         name="states: a write of unknown outcome undoes a later one",
         file="peers/states.py",
-        old="while self._slots.unresolved_slots:",
+        old="while self._write_slots.unresolved_slots:",
         new="while False:",
         tests=_MODEL,
     ),
@@ -46,7 +46,7 @@ FAULTS_OF_STATES = (
     Fault(
         name="states: a write for which a member has not waited undoes a later one",
         file="peers/states.py",
-        old="self._slots = self._slots.abandon(slot)",
+        old="self._write_slots = self._write_slots.abandon(slot)",
         new="pass",
         tests=_MODEL,
     ),
@@ -67,8 +67,8 @@ FAULTS_OF_STATES = (
     Fault(
         name="states: a watch goes on at the revision of a compaction",
         file="core/follower.py",
-        old="max(1, state.revision) if state.is_resumed else ",
-        new="",
+        old="first = max(1, state.revision) if state.was_watch_interrupted else state.revision + 1",
+        new="first = state.revision + 1",
         tests=_FOLLOWERS,
     ),
     Fault(

@@ -13,16 +13,8 @@ FAULTS_OF_STREAMS = (
     Fault(
         name="streams: a client that comes back misses what was written late",
         file="web/api/received_events.py",
-        old=(
-            "return self.add_new(\n"
-            "            host_event for host_event in events if host_event.event.at >= self.since.get(h"
-            "ost_event.host, 0.0)\n"
-            "        )"
-        ),
-        new=(
-            "return self.add_new(host_event for host_event in events if host_event.event.at >= max(self"
-            ".since.values()))"
-        ),
+        old="host_event for host_event in events if host_event.event.at >= self.since.get(host_event.host, 0.0)",
+        new="host_event for host_event in events if host_event.event.at >= max(self.since.values())",
         tests=_EVENTS,
     ),
     Fault(
@@ -54,15 +46,16 @@ FAULTS_OF_STREAMS = (
     Fault(
         name="streams: files are watched after the last client has gone",
         file="adapters/output/changed_files.py",
-        old="        if not self._readers and self._watch is not None:\n",
-        new="        if self._watch is None:\n",
+        old="if not self._readers and self._file_watch is not None:",
+        new="if self._file_watch is None:",
         tests=(*_FILES, *_STREAMS),
     ),
     Fault(
         name="streams: a change that comes during a look is missed",
         file="adapters/output/changed_files.py",
         old=(
-            "        self._unwatched_paths |= {path for path in found if not self._changes.watch_next_change(path)}\n"
+            "        self._unwatched_paths |= {path for path in found if not self._dispatcher.watch_nex"
+            "t_change(path)}\n"
         ),
         new="",
         tests=_FILES,
@@ -70,8 +63,8 @@ FAULTS_OF_STREAMS = (
     Fault(
         name="streams: nobody hears that lines are missing",
         file="adapters/output/member_output.py",
-        old="self.has_missed_lines = self.is_behind = True",
-        new="self.is_behind = True",
+        old="self.has_missed_lines = self.has_unread_output = True",
+        new="self.has_unread_output = True",
         tests=_FOLLOWER,
     ),
     Fault(

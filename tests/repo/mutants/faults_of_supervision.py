@@ -85,14 +85,14 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="the gate is open from the start",
         file="core/agent/group.py",
-        old='self._enter_phase(AgentPhase.RUNNING if self._group.is_gate_open else AgentPhase.WAITING, "")',
+        old='self._enter_phase(AgentPhase.RUNNING if self._state.can_start_members else AgentPhase.WAITING, "")',
         new='self._enter_phase(AgentPhase.RUNNING, "")',
         tests=_MEMBERS,
     ),
     Fault(
         name="incarnations start over when a member comes back",
         file="core/agent/group.py",
-        old="last = self._group.retired_incarnations.get(name, 0)",
+        old="last = self._state.retired_incarnations.get(name, 0)",
         new="last = 0",
         tests=_MEMBERS,
     ),
@@ -121,10 +121,13 @@ FAULTS_OF_SUPERVISION = (
         name="a change: a member that ends meanwhile starts with the new specification",
         file="core/agent/trial.py",
         old=(
-            "now = kept | {name: self.goal_fingerprints[name] for name in self.switched_at if name in s"
-            "elf.goal_fingerprints}"
+            "now = kept | {\n"
+            "            name: self.target_fingerprints[name]\n"
+            "            for name in self.switch_time_by_member\n"
+            "            if name in self.target_fingerprints\n"
+            "        }"
         ),
-        new="now = kept | {name: self.goal_fingerprints[name] for name in self.goal_fingerprints}",
+        new="now = kept | {name: self.target_fingerprints[name] for name in self.target_fingerprints}",
         tests=_TRIAL,
     ),
     Fault(
@@ -135,7 +138,7 @@ FAULTS_OF_SUPERVISION = (
             "        left\n"
             "        if trial.max_members is None\n"
             "        else max(0, min(left, trial.max_members - sum(map(trial.changes_member, trial.swit"
-            "ched_at))))\n"
+            "ch_time_by_member))))\n"
             "    )"
         ),
         new="return left if trial.max_members is None else max(0, left)",
@@ -144,7 +147,7 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="a change: the number of a failed successor is given again",
         file="core/agent/group.py",
-        old="return max(*own, self._group.retired_incarnations.get(name, 0), 0)",
+        old="return max(*own, self._state.retired_incarnations.get(name, 0), 0)",
         new="return max(*own, 0)",
         tests=_TRIAL,
     ),
@@ -236,16 +239,16 @@ FAULTS_OF_SUPERVISION = (
         name="members that restart together are forgotten",
         file="core/agent/group.py",
         old=(
-            "self._group = replace(self._group, held_members=self._group.held_members | {name} | frozenset(companions))"
+            "self._state = replace(self._state, held_members=self._state.held_members | {name} | frozenset(companions))"
         ),
-        new="self._group = replace(self._group, held_members=self._group.held_members)",
+        new="self._state = replace(self._state, held_members=self._state.held_members)",
         tests=_MEMBERS,
     ),
     Fault(
         name="restarts of a group count once for each member",
         file="core/agent/group.py",
-        old="if notice.member_id in self._group.held_members:",
-        new="if notice.member_id in self._group.held_members and self._rules.intensity is None:",
+        old="if notice.member_id in self._state.held_members:",
+        new="if notice.member_id in self._state.held_members and self._rules.intensity is None:",
         tests=_MEMBERS,
     ),
     Fault(
@@ -258,8 +261,8 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="companions end in order, not in reverse",
         file="core/agent/group.py",
-        old="self._apply_fact(reversed(companions), ReplaceRequested(reason=reason))",
-        new="self._apply_fact(companions, ReplaceRequested(reason=reason))",
+        old="self._dispatch_to_members(reversed(companions), ReplaceRequested(reason=reason))",
+        new="self._dispatch_to_members(companions, ReplaceRequested(reason=reason))",
         tests=_MEMBERS,
     ),
     Fault(
@@ -272,14 +275,8 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="members of an agent that gave up are not stopped",
         file="core/agent/group.py",
-        old=(
-            'self._apply_fact(others, StopRequested(reason=f"{reason}; agent given up", final_state=Mem'
-            "berState.FAILED))"
-        ),
-        new=(
-            'self._apply_fact(others[:0], StopRequested(reason=f"{reason}; agent given up", final_state'
-            "=MemberState.FAILED))"
-        ),
+        old='others, StopRequested(reason=f"{reason}; agent given up", final_state=MemberState.FAILED)',
+        new='others[:0], StopRequested(reason=f"{reason}; agent given up", final_state=MemberState.FAILED)',
         tests=_MEMBERS,
     ),
     Fault(
@@ -292,7 +289,7 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="a rolling restart goes on after a replacement that does not serve",
         file="core/agent/rolling.py",
-        old="elif member.state not in SERVED_STATES and not member.completed:",
+        old="elif member.state not in SUCCESSFULLY_STARTED_STATES and not member.completed:",
         new="elif member.state is MemberState.FAILED:",
         tests=("tests/unit/core/agent/test_rollout.py",),
     ),
@@ -337,7 +334,7 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="actors: leftover processes are not stopped",
         file="core/tree/child_actors.py",
-        old="if was_asked and 0 < child.unconfirmed_stops < child.spec.max_stop_attempts:",
+        old="if was_asked and 0 < child.unconfirmed_stop_count < child.spec.max_stop_attempts:",
         new="if False:",
         tests=_TREE,
     ),

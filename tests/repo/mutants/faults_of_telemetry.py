@@ -27,25 +27,37 @@ FAULTS_OF_TELEMETRY = (
     Fault(
         name="metrics: a host that is lost counts as joined",
         file="actors/metrics/families.py",
-        old='MetricSample((("host", host.name),), host.state == HostPresence.JOINED)',
-        new='MetricSample((("host", host.name),), host.state != HostPresence.AWAITED)',
+        old='MetricSample((("host", host.name),), host.state == HostConnectionState.JOINED)',
+        new='MetricSample((("host", host.name),), host.state != HostConnectionState.AWAITED)',
         tests=_METRICS,
     ),
     Fault(
         name="traces: the cluster replaces attributes that the user has set",
         file="core/member/telemetry.py",
         old=(
-            'own = [f"{key}={quote(value)}" for key, value in zip(_OWN_ATTRIBUTES, values, strict=True)'
-            " if key not in known]"
+            "own = [\n"
+            '        f"{key}={quote(value)}"\n'
+            "        for key, value in zip(_MEMBER_RESOURCE_ATTRIBUTES, values, strict=True)\n"
+            "        if key not in known\n"
+            "    ]"
         ),
-        new='own = [f"{key}={quote(value)}" for key, value in zip(_OWN_ATTRIBUTES, values, strict=True)]',
+        new=('own = [f"{key}={quote(value)}" for key, value in zip(_MEMBER_RESOURCE_ATTRIBUTES, values, strict=True)]'),
         tests=_NAMES,
     ),
     Fault(
         name="traces: a comma in a name ends an attribute",
         file="core/member/telemetry.py",
-        old="{quote(value)}",
-        new="{value}",
+        old=(
+            "own = [\n"
+            '        f"{key}={quote(value)}"\n'
+            "        for key, value in zip(_MEMBER_RESOURCE_ATTRIBUTES, values, strict=True)\n"
+            "        if key not in known\n"
+            "    ]"
+        ),
+        new=(
+            'own = [f"{key}={value}" for key, value in zip(_MEMBER_RESOURCE_ATTRIBUTES, values, strict='
+            "True) if key not in known]"
+        ),
         tests=_NAMES,
     ),
     Fault(

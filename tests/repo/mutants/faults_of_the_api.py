@@ -27,7 +27,7 @@ FAULTS_OF_THE_API = (
     Fault(
         name="api: a limited token gets streams as they are",
         file="web/api/rights.py",
-        old="return StreamResult(_filter_chunks(answer_filter, schema, answer.chunks))",
+        old="return StreamResult(_filter_stream_chunks(answer_filter, schema, answer.chunks))",
         new="return answer",
         tests=_RIGHTS,
     ),
@@ -44,7 +44,14 @@ FAULTS_OF_THE_API = (
     Fault(
         name="api: new lines of a stream show secrets",
         file="web/api/streams.py",
-        old=('lines = await run_in_threadpool("".join, _encode_output_chunks(mask.apply(found))) if found else ""'),
+        old=(
+            "lines = (\n"
+            '                await run_in_threadpool("".join, _encode_output_chunks(mask.mask_secrets_i'
+            "n_lines(found)))\n"
+            "                if found\n"
+            '                else ""\n'
+            "            )"
+        ),
         new='lines = await run_in_threadpool("".join, _encode_output_chunks(found)) if found else ""',
         tests=("tests/e2e/api/test_masked_logs.py",),
     ),

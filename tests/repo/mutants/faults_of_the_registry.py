@@ -75,8 +75,8 @@ FAULTS_OF_THE_REGISTRY = (
     Fault(
         name="store: keys are not listed again after a compaction",
         file="core/follower.py",
-        old="return schedule_relisting(state, event.reason, now + FIRST_RETRY_S), None",
-        new="return schedule_watch_resumption(state, now + FIRST_RETRY_S), None",
+        old="return schedule_relisting(state, event.reason, now + MIN_ETCD_RETRY_DELAY_S), None",
+        new="return schedule_watch_resumption(state, now + MIN_ETCD_RETRY_DELAY_S), None",
         tests=_REGISTRAR,
     ),
     Fault(
@@ -89,21 +89,21 @@ FAULTS_OF_THE_REGISTRY = (
     Fault(
         name="store: no pause after a failure",
         file="core/follower.py",
-        old="return min(max(FIRST_RETRY_S, away_s / 5), MAX_RETRY_S)",
+        old="return min(max(MIN_ETCD_RETRY_DELAY_S, away_s / 5), MAX_ETCD_RETRY_DELAY_S)",
         new="return 0.0",
         tests=_REGISTRAR,
     ),
     Fault(
         name="store: a check finds no lost change",
         file="core/follower.py",
-        old="missing = frozenset(differing.difference(check.delivered_keys))",
+        old="missing = frozenset(differing.difference(check.keys_delivered_by_watch))",
         new="missing: frozenset[str] = frozenset()",
         tests=_FOLLOWER,
     ),
     Fault(
         name="store: a change that overtakes a check counts as lost",
         file="core/follower.py",
-        old="missing = frozenset(differing.difference(check.delivered_keys))",
+        old="missing = frozenset(differing.difference(check.keys_delivered_by_watch))",
         new="missing = frozenset(differing)",
         tests=_FOLLOWER,
     ),
@@ -131,7 +131,7 @@ FAULTS_OF_THE_REGISTRY = (
     Fault(
         name="store: keys are deleted before all owners have announced",
         file="core/registry/registrar.py",
-        old="if state.is_complete and len(removals) < MAX_OPERATIONS:",
+        old="if state.has_all_own_registrations and len(removals) < MAX_OPERATIONS:",
         new="if len(removals) < MAX_OPERATIONS:",
         tests=_REGISTRAR,
     ),
@@ -145,14 +145,14 @@ FAULTS_OF_THE_REGISTRY = (
     Fault(
         name="store: locations vanish right after an outage",
         file="core/registry/registrar.py",
-        old="    return now < state.hold_until or _is_outage(state, now)",
-        new="    return False",
+        old="return now < state.keep_vanished_until or _is_outage(state, now)",
+        new="return False",
         tests=_REGISTRAR,
     ),
     Fault(
         name="store: held locations never expire",
         file="core/registry/registrar.py",
-        old="expired = {location for location, each in state.held_locations.items() if now >= each.expires_at}",
+        old="expired = {location for location, each in state.vanished_locations.items() if now >= each.expires_at}",
         new="expired: set[Location] = set()",
         tests=_REGISTRAR,
     ),
@@ -198,8 +198,13 @@ FAULTS_OF_THE_REGISTRY = (
     Fault(
         name="view: a location that does not serve is handed out",
         file="core/balancing/live_view.py",
-        old="LiveEntry(registration=self.registration, health=health, health_detail=detail, busy_candidate=busy)",
-        new="replace(self, health=health, health_detail=detail)",
+        old=(
+            "return LiveLocation(\n"
+            "            registration=self.registration, health=health, health_detail=detail, busy_rank"
+            "ing_candidate=busy\n"
+            "        )"
+        ),
+        new="return replace(self, health=health, health_detail=detail)",
         tests=_VIEW,
     ),
     Fault(
@@ -212,8 +217,8 @@ FAULTS_OF_THE_REGISTRY = (
     Fault(
         name="view: hand-outs do not count",
         file="core/balancing/live_view.py",
-        old="groups, total = self.groups, self.total + times",
-        new="groups, total = self.groups, self.total",
+        old="groups, total = self.time_buckets, self.total + times",
+        new="groups, total = self.time_buckets, self.total",
         tests=_VIEW,
     ),
     Fault(
@@ -233,8 +238,8 @@ FAULTS_OF_THE_REGISTRY = (
     Fault(
         name="view: capacity 0 is offered",
         file="core/balancing/live_view.py",
-        old="return self.candidate is not None and self.candidate.report.request_capacity > 0",
-        new="return self.candidate is not None",
+        old="return self.ranking_candidate is not None and self.ranking_candidate.report.request_capacity > 0",
+        new="return self.ranking_candidate is not None",
         tests=_VIEW,
     ),
     Fault(

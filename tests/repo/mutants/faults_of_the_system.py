@@ -60,8 +60,8 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="ports: a taken port of the balancer is found too late",
         file="daemon/launcher/listening_ports.py",
-        old="if not _wait_until_free(host, port, timeout_s):",
-        new="if timeout_s and not _wait_until_free(host, port, timeout_s):",
+        old="if not _wait_until_port_is_free(host, port, timeout_s):",
+        new="if timeout_s and not _wait_until_port_is_free(host, port, timeout_s):",
         tests=("tests/unit/daemon/launcher/test_listening_ports.py",),
     ),
     Fault(
@@ -74,35 +74,38 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="cookie: one that others can read will do",
         file="util/secret_file.py",
-        old=(
-            "COOKIE_RULES: Final = SecretFileRules(refused_flaws=~FileFlaw.NO_OWNER_READ, allowed_flaws"
-            "=FileFlaw.NO_OWNER_READ)"
-        ),
-        new=(
-            "COOKIE_RULES: Final = SecretFileRules(refused_flaws=FileFlaw.PUBLIC_WRITE, allowed_flaws=F"
-            "ileFlaw.NO_OWNER_READ)"
-        ),
+        old="refused_flaws=~SecretFileFlaw.NO_OWNER_READ, allowed_flaws=SecretFileFlaw.NO_OWNER_READ",
+        new="refused_flaws=SecretFileFlaw.PUBLIC_WRITE, allowed_flaws=SecretFileFlaw.NO_OWNER_READ",
         tests=("tests/unit/transport/test_cookie.py",),
     ),
     Fault(
         name="runtime files: a cluster whose files could not be written stays hidden",
         file="daemon/launcher/runtime_files.py",
-        old="            self.retry_at = time.monotonic() + RETRY_S\n            return\n",
-        new="            return\n",
+        old="            self.retry_at = time.monotonic() + WRITE_RETRY_INTERVAL_S\n",
+        new="",
         tests=("tests/unit/transport/test_finding_clusters.py",),
     ),
     Fault(
         name="service manager: started before the balancer listens",
         file="daemon/launcher/service_manager.py",
-        old="actor.name == BALANCER and actor.state == ActorState.RUNNING for",
-        new="actor.name == BALANCER for",
+        old=(
+            "if any(actor.name == BALANCER_ACTOR_NAME and actor.state == ActorState.RUNNING for actor i"
+            "n change.actors):"
+        ),
+        new="if any(actor.name == BALANCER_ACTOR_NAME for actor in change.actors):",
         tests=("tests/unit/daemon/launcher/test_service_manager.py",),
     ),
     Fault(
         name="root: carries out a command with an unknown selector",
         file="daemon/root/operator_requests.py",
-        old="                or chosen.unknown_selectors\n",
-        new="",
+        old=(
+            "if (\n"
+            "                not members\n"
+            "                or chosen.unknown_selectors\n"
+            "                or (request.command is MemberCommand.RUN_NOW and agent.job is None)\n"
+            "            ):"
+        ),
+        new="if not members or (request.command is MemberCommand.RUN_NOW and agent.job is None):",
         tests=_OPERATORS,
     ),
     Fault(
@@ -122,7 +125,7 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="root: scaling is lost with the tree",
         file="daemon/root/reconfigurer.py",
-        old="            self._followers.launcher.send(message)\n",
+        old="            self._tree_subscribers.launcher.send(message)\n",
         new="",
         tests=("tests/unit/cli/commands/test_commanding_members.py",),
     ),
@@ -143,8 +146,8 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="balancer: what is gone is handed out on",
         file="actors/balancer/balancer_actor.py",
-        old="change_registrations(added=added, removed=parts[0].removed)",
-        new="change_registrations(added=added, removed=())",
+        old="self._balancer.change_registrations(added=added, removed=parts[0].removed_locations)",
+        new="self._balancer.change_registrations(added=added, removed=())",
         tests=("tests/unit/actors/balancer/test_balancer_actor.py",),
     ),
     Fault(

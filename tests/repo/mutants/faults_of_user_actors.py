@@ -69,7 +69,7 @@ FAULTS_OF_USER_ACTORS = (
     Fault(
         name="user actors: requests wait for a lost host",
         file="core/hosts/finding.py",
-        old="problem = ActorProblem.LOST if host.state is HostPresence.LOST else ActorProblem.AWAY",
+        old="problem = ActorProblem.LOST if host.state is HostConnectionState.LOST else ActorProblem.AWAY",
         new="problem = ActorProblem.AWAY",
         tests=_FINDING,
     ),

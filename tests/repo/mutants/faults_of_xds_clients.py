@@ -29,15 +29,15 @@ FAULTS_OF_XDS_CLIENTS = (
     Fault(
         name="xds clients: a client's reason can forge lines",
         file="actors/balancer/xds_clients.py",
-        old="reason = to_printable_line(rejection.reason, max_length=MAX_REASON_CHARS)",
-        new="reason = rejection.reason[:MAX_REASON_CHARS]",
+        old="reason = to_printable_line(rejection.reason, max_length=MAX_REJECTION_REASON_CHARS)",
+        new="reason = rejection.reason[:MAX_REJECTION_REASON_CHARS]",
         tests=_LISTED,
     ),
     Fault(
         name="xds clients: rejections of the other frontends are no events",
         file="actors/balancer/balancer_actor.py",
-        old="if self._xds is not None and rejected:",
-        new="if self._xds is not None and rejected and self._is_first_frontend:",
+        old="if self._xds_reporter is not None and rejected:",
+        new="if self._xds_reporter is not None and rejected and self._is_first_balancer:",
         tests=_LISTED,
     ),
     Fault(
@@ -47,7 +47,7 @@ FAULTS_OF_XDS_CLIENTS = (
         new=(
             "build_resource_name(each.scope, each.service_name)\n"
             "                for each in locations\n"
-            "                if each.address == request.about"
+            "                if each.address == request.service_filter"
         ),
         tests=_LISTED,
     ),

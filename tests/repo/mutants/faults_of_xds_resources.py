@@ -12,7 +12,7 @@ FAULTS_OF_XDS_RESOURCES = (
         name="xds resources: clients accept the certificate of any host",
         file="adapters/xds/resources.py",
         old="trusted.match_subject_alt_names.add(exact=host_name)",
-        new="trusted.match_typed_subject_alt_names.add(san_type=_DNS).matcher.exact = host_name",
+        new="trusted.match_typed_subject_alt_names.add(san_type=_DNS_SAN_TYPE).matcher.exact = host_name",
         tests=_REAL,
     ),
     Fault(

@@ -97,7 +97,7 @@ def test__installed_package__is_the_wheel_s(installed: Path, tmp_path: Path) -> 
 
 @pytest.mark.long
 def test__installed_wheel__has_every_file_of_the_page(installed: Path) -> None:
-    page = next(installed.parent.glob("lib/python*/site-packages/quaestor_actors/cli/page"))
+    page = next(installed.parent.glob("lib/python*/site-packages/quaestor_actors/web/page"))
     assert {each.name for each in page.iterdir()} == {
         each.name for each in (ROOT / "quaestor_actors/web/page").iterdir()
     }

@@ -16,7 +16,7 @@ EXCEPTIONS = {
     "Fields of wire messages travel by name, between hosts, daemons and members of different versions": """
         ActorAvailability.trouble ConfigurationView.former CoordinationView.trouble FindActorReply.standing
         HostsRequest.patience_s LoadView.standing MemberView.beside ObservationReply.surroundings PlanAction.verb
-        DaemonMessage.shown DaemonMessage.trouble StoreSnapshot.trouble
+        MessageFromDaemon.shown MessageFromDaemon.trouble StoreSnapshot.trouble
     """,
     "A library calls them, or they stand in for its functions": """
         BalancedCall.cancelled BalancedCall.code BalancedCall.details BalancedCall.done BalancedCall.exception

@@ -10,8 +10,8 @@ from support.simple_tree import SimpleTree, agent
 
 from quaestor_actors.actors.messages.agent import ConfigureAgent
 from quaestor_actors.actors.messages.launcher import TreeChanged
-from quaestor_actors.core.agent.rules import STARTS_PER_CPU
-from quaestor_actors.core.agent.start_slots import MAX_SLOT_HOLD_S
+from quaestor_actors.core.agent.rules import CONCURRENT_STARTS_PER_CPU
+from quaestor_actors.core.agent.start_slots import MAX_START_SLOT_HOLD_S
 from quaestor_actors.core.member.state import Health
 
 Start = Callable[..., SimpleTree]
@@ -82,7 +82,7 @@ def test__start_on_a_busy_machine__gets_the_time_back_that_others_have_taken(sta
 
 
 def test__many_agents_start__their_members_take_turns_but_a_failed_one_is_replaced_at_once(start: Start) -> None:
-    most = STARTS_PER_CPU * (os.cpu_count() or 1)
+    most = CONCURRENT_STARTS_PER_CPU * (os.cpu_count() or 1)
     agents = [agent(f"Svc{n}", count=1, first_port=7000 + n, startup_deadline_s=60.0) for n in range(most + 3)]
     tree = start(*agents, first=Health.NOT_SERVING)
     assert len(tree.members) == most
@@ -94,12 +94,12 @@ def test__many_agents_start__their_members_take_turns_but_a_failed_one_is_replac
     tree.settle()
     assert first in tree.members
     tree.processes.exit(tree.member(second), 1)
-    tree.pass_time(MAX_SLOT_HOLD_S)
+    tree.pass_time(MAX_START_SLOT_HOLD_S)
     assert len(tree.members) == len(agents)
 
 
 def test__agent_with_its_own_limit__waits_for_no_other_agent(start: Start) -> None:
-    most = STARTS_PER_CPU * (os.cpu_count() or 1)
+    most = CONCURRENT_STARTS_PER_CPU * (os.cpu_count() or 1)
     agents = [agent(f"Svc{n}", count=1, first_port=7000 + n, startup_deadline_s=60.0) for n in range(most)]
     own = agent("Own", count=4, first_port=8000, start_concurrency=4, startup_deadline_s=60.0)
     tree = start(*agents, own, first=Health.NOT_SERVING)

@@ -13,7 +13,7 @@ import pytest
 from support.simple_tree import SimpleTree, agent, cluster
 from testbed.event_rings import events_in
 
-from quaestor_actors.actors.event_ring import MAX_PENDING_EVENTS, EventRing
+from quaestor_actors.actors.event_ring import MAX_PENDING_EVENTS, EventRecorder
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.view import ActorView
 from quaestor_actors.core.restart import Intensity
@@ -130,7 +130,7 @@ def test__too_many_events_wait__their_number_is_recorded(start: Start, tmp_path:
         env=outside,
         wake_at=lambda *_: None,
     )
-    ring = EventRing(owner, tmp_path / "later" / "W.events")
+    ring = EventRecorder(owner, tmp_path / "later" / "W.events")
     (first, *_) = events_in(tree.directory / "logs" / "Worker.events")
     for number in range(MAX_PENDING_EVENTS + 7):
         ring.write([replace(first, at=float(number))])

@@ -11,15 +11,20 @@ from quaestor_actors.actors.messages.view import ActorView, AgentView, MemberVie
 from quaestor_actors.chaos.checks import (
     BALANCER_CHECK_DELAY_S,
     MAX_STALE_ANSWER_S,
-    ClientAnswer,
+    DiscoveryAnswer,
     StaleAnswerChecker,
     describe_duplicate_members,
     explain_unhealthy_cluster,
 )
-from quaestor_actors.chaos.plan import FaultTarget
+from quaestor_actors.chaos.plan import FaultTargetRole
 from quaestor_actors.chaos.processes import ObservedProcess, ProcessSnapshot
-from quaestor_actors.chaos.report import RunVerdict, align_columns
-from quaestor_actors.chaos.sampling import MAX_DESCRIPTOR_GROWTH, MIN_SAMPLES, UsageSample, compute_trend
+from quaestor_actors.chaos.report import ChaosRunReport, align_columns
+from quaestor_actors.chaos.sampling import (
+    MAX_DESCRIPTOR_GROWTH,
+    MIN_SAMPLES_FOR_TREND,
+    UsageSample,
+    compute_usage_trend,
+)
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec
 
 PORT = 5161
@@ -29,16 +34,16 @@ SPEC = ClusterSpec(
     agents=(AgentSpec(agent_type="Worker", executable="/w", ports=(PORT,), service_names=("Worker",)),),
     balancer=BalancerSpec(),
 )
-WORKER = ObservedProcess(pid=10, start_ticks=1, parent_pid=1, role=FaultTarget.MEMBER, name="Worker/1", port=PORT)
+WORKER = ObservedProcess(pid=10, start_ticks=1, parent_pid=1, role=FaultTargetRole.MEMBER, name="Worker/1", port=PORT)
 HUNG = replace(WORKER, is_stopped=True)
 OTHERS = tuple(
     ObservedProcess(pid=pid, start_ticks=1, parent_pid=1, role=role, name=name)
     for pid, (role, name) in enumerate(
         [
-            (FaultTarget.LAUNCHER, "launcher"),
-            (FaultTarget.ACTOR_SYSTEM, "actor system"),
-            (FaultTarget.ROOT, "root"),
-            (FaultTarget.AGENT, "agents"),
+            (FaultTargetRole.LAUNCHER, "launcher"),
+            (FaultTargetRole.ACTOR_SYSTEM, "actor system"),
+            (FaultTargetRole.ROOT, "root"),
+            (FaultTargetRole.AGENT, "agents"),
         ],
         start=1,
     )
@@ -49,11 +54,11 @@ def seen(at: float, *processes: ObservedProcess) -> ProcessSnapshot:
     return ProcessSnapshot(at=at, processes=processes)
 
 
-def answer(asked_at: float, *ports: int) -> ClientAnswer:
-    return ClientAnswer(asked_at=asked_at, answered_at=asked_at + 0.001, service="Worker", ports=frozenset(ports))
+def answer(asked_at: float, *ports: int) -> DiscoveryAnswer:
+    return DiscoveryAnswer(asked_at=asked_at, answered_at=asked_at + 0.001, service="Worker", ports=frozenset(ports))
 
 
-def judged(*story: ProcessSnapshot | ClientAnswer, judged_since: float = -math.inf) -> list[str]:
+def judged(*story: ProcessSnapshot | DiscoveryAnswer, judged_since: float = -math.inf) -> list[str]:
     staleness = StaleAnswerChecker(response_timeout_s=TIMEOUT_S)
     staleness.checks_valid_since = judged_since
     wrong: list[str] = []
@@ -61,7 +66,7 @@ def judged(*story: ProcessSnapshot | ClientAnswer, judged_since: float = -math.i
         match each:
             case ProcessSnapshot():
                 wrong += staleness.add_snapshot(each)
-            case ClientAnswer():
+            case DiscoveryAnswer():
                 staleness.add_answer(each)
     return wrong
 
@@ -138,7 +143,7 @@ def test__answer__after_a_fault_in_the_balancer__age_counts_from_its_end() -> No
 
 
 def test__supervisor_that_waited_for_the_system__is_found_in_a_process_of_its_own() -> None:
-    alone = ObservedProcess(pid=5, start_ticks=1, parent_pid=1, role=FaultTarget.AGENT, name="agents/Worker")
+    alone = ObservedProcess(pid=5, start_ticks=1, parent_pid=1, role=FaultTargetRole.AGENT, name="agents/Worker")
     snapshot = seen(0, *OTHERS, alone)
     assert snapshot.find_actor_process("agent/Worker") == alone
     assert (
@@ -184,22 +189,22 @@ def test__unhealthy_cluster__names_the_problem(
 
 def test__growth__of_descriptors__is_reported() -> None:
     def series(last: int) -> list[UsageSample]:
-        return [UsageSample(descriptors=10 if n < 9 else last, memory_mb=50) for n in range(MIN_SAMPLES)]
+        return [UsageSample(descriptors=10 if n < 9 else last, memory_mb=50) for n in range(MIN_SAMPLES_FOR_TREND)]
 
-    assert compute_trend("root", series(10 + MAX_DESCRIPTOR_GROWTH)).growth is None
+    assert compute_usage_trend("root", series(10 + MAX_DESCRIPTOR_GROWTH)).growth is None
     assert "root has 19 descriptors, after at most 10" in (
-        compute_trend("root", series(11 + MAX_DESCRIPTOR_GROWTH)).growth or ""
+        compute_usage_trend("root", series(11 + MAX_DESCRIPTOR_GROWTH)).growth or ""
     )
-    assert compute_trend("root", series(99)[1:]).growth is None
+    assert compute_usage_trend("root", series(99)[1:]).growth is None
 
 
 def test__growth__of_memory__is_reported() -> None:
-    samples = [UsageSample(descriptors=10, memory_mb=50 + 2 * n) for n in range(MIN_SAMPLES)]
-    assert "MB at the beginning" in (compute_trend("root", samples).growth or "")
+    samples = [UsageSample(descriptors=10, memory_mb=50 + 2 * n) for n in range(MIN_SAMPLES_FOR_TREND)]
+    assert "MB at the beginning" in (compute_usage_trend("root", samples).growth or "")
 
 
 def test__verdict__broken__has_the_command_that_repeats_the_run() -> None:
-    verdict = RunVerdict(
+    verdict = ChaosRunReport(
         seed=5,
         command="quaestor chaos --seed 5",
         seconds=1,

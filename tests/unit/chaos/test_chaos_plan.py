@@ -7,35 +7,38 @@ import subprocess
 import sys
 from itertools import islice
 
-from quaestor_actors.chaos.plan import ConfigVariant, Fault, FaultTarget, generate_steps, plan_step
+from quaestor_actors.chaos.plan import ConfigVariant, FaultKind, FaultTargetRole, generate_chaos_steps, plan_chaos_step
 
 PLANNED = 300
 
 
 def test__plan__same_seed_in_another_process__same_plan() -> None:
-    code = f"from quaestor_actors.chaos.plan import plan_step\nfor n in range(1, {PLANNED}): print(plan_step(7, n))"
+    code = (
+        f"from quaestor_actors.chaos.plan import plan_chaos_step\nfor n in range(1, {PLANNED}): "
+        "print(plan_chaos_step(7, n))"
+    )
     environment = {**os.environ, "PYTHONHASHSEED": "12345"}
     done = subprocess.run([sys.executable, "-c", code], env=environment, capture_output=True, text=True, check=True)
-    assert done.stdout.splitlines() == [str(plan_step(7, number)) for number in range(1, PLANNED)]
+    assert done.stdout.splitlines() == [str(plan_chaos_step(7, number)) for number in range(1, PLANNED)]
 
 
 def test__plan__other_seed__other_plan() -> None:
-    assert list(islice(generate_steps(1), PLANNED)) != list(islice(generate_steps(2), PLANNED))
+    assert list(islice(generate_chaos_steps(1), PLANNED)) != list(islice(generate_chaos_steps(2), PLANNED))
 
 
 def test__plan__from_a_later_step__has_the_same_steps() -> None:
-    assert list(islice(generate_steps(3, first=11), 10)) == list(islice(generate_steps(3), 20))[10:]
+    assert list(islice(generate_chaos_steps(3, first=11), 10)) == list(islice(generate_chaos_steps(3), 20))[10:]
 
 
 def test__plan__long_enough__has_every_fault_for_every_target() -> None:
-    actions = [action for each in islice(generate_steps(1), PLANNED) for action in each.planned_faults]
-    assert {action.fault for action in actions} == set(Fault)
-    assert {action.role for action in actions if action.fault is Fault.KILL} == set(FaultTarget)
-    assert {action.variant for action in actions if action.fault is Fault.CONFIG} == set(ConfigVariant)
-    assert any(len(each.planned_faults) > 1 for each in islice(generate_steps(1), PLANNED))
+    actions = [action for each in islice(generate_chaos_steps(1), PLANNED) for action in each.planned_faults]
+    assert {action.fault for action in actions} == set(FaultKind)
+    assert {action.target_role for action in actions if action.fault is FaultKind.KILL} == set(FaultTargetRole)
+    assert {action.config_variant for action in actions if action.fault is FaultKind.CONFIG} == set(ConfigVariant)
+    assert any(len(each.planned_faults) > 1 for each in islice(generate_chaos_steps(1), PLANNED))
 
 
 def test__plan__with_chosen_faults__has_no_others() -> None:
-    chosen = (Fault.HANG, Fault.GARBAGE)
-    actions = [action for each in islice(generate_steps(1, chosen), PLANNED) for action in each.planned_faults]
+    chosen = (FaultKind.HANG, FaultKind.GARBAGE)
+    actions = [action for each in islice(generate_chaos_steps(1, chosen), PLANNED) for action in each.planned_faults]
     assert {action.fault for action in actions} == set(chosen)

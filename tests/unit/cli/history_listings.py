@@ -8,10 +8,10 @@ from typing import Any
 from support.listings import NOW
 
 from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry
-from quaestor_actors.core.changes.verdict import Canary, ChangeStep, StepKind
+from quaestor_actors.core.changes.verdict import Canary, ChangeStep, ChangeStepKind
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.states import ConfigurationOutcome
-from quaestor_actors.operations.views.history import build_entry_listing, build_history_listing
+from quaestor_actors.operations.views.history import build_history_entry_listing, build_history_listing
 from quaestor_actors.operations.views.listing import OutputListing
 
 _CONFIGURATION = Configuration(
@@ -40,7 +40,12 @@ def _entry(number: int, result: ConfigurationOutcome, reason: str = "", **change
 PAST = ConfigurationHistory(
     entries=(
         _entry(1, ConfigurationOutcome.GOOD, by="root", how="launched", actions=(), former=None),
-        _entry(2, ConfigurationOutcome.ROLLED_BACK, _WHY, steps=(ChangeStep(kind=StepKind.PROVE, agents=("Worker",)),)),
+        _entry(
+            2,
+            ConfigurationOutcome.ROLLED_BACK,
+            _WHY,
+            steps=(ChangeStep(kind=ChangeStepKind.PROVE, agents=("Worker",)),),
+        ),
         _entry(3, ConfigurationOutcome.PAUSED, _WHY),
         _entry(4, ConfigurationOutcome.REPLACED),
         _entry(5, ConfigurationOutcome.ABORTED, "aborted by ben", how="apply", canary=Canary(count=1)),
@@ -54,5 +59,5 @@ def history_listings() -> dict[str, OutputListing[Any]]:
     lines = ("--- /a/b.yml", "+++ /a/b.yml", "@@ -1,2 +1,2 @@", " agents:", "-  - PASSWORD: ***", "+  - PASSWORD: ***")
     return {
         "history": build_history_listing(PAST, cluster="demo", zone=UTC),
-        "history-entry": build_entry_listing(PAST, PAST.entries[1], lines, cluster="demo", width=100, zone=UTC),
+        "history-entry": build_history_entry_listing(PAST, PAST.entries[1], lines, cluster="demo", width=100, zone=UTC),
     }

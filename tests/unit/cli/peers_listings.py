@@ -8,10 +8,10 @@ from typing import Any
 from support.listings import NOW
 
 from quaestor_actors.core.event import Event, EventKind
-from quaestor_actors.operations.views.explain_group import GroupExplanation, build_group_listing
+from quaestor_actors.operations.views.explain_group import GroupExplanation, build_group_explain_listing
 from quaestor_actors.operations.views.listing import OutputListing
 from quaestor_actors.operations.views.peers import build_peers_listing, parse_groups
-from quaestor_actors.operations.views.peers_etcd import parse_stores
+from quaestor_actors.operations.views.peers_etcd import parse_group_etcds
 
 
 def peer(identifier: str, role: str, **changes: Any) -> dict[str, Any]:
@@ -131,9 +131,9 @@ def explained(name: str, *, member: str | None = None, answer: dict[str, Any] = 
 def peers_listings() -> dict[str, OutputListing[Any]]:
     """Return one list of each kind, by name."""
     return {
-        "peers": build_peers_listing(parse_groups(TROUBLED), parse_stores(TROUBLED), now=NOW),
-        "peers-of-hosts": build_peers_listing(parse_groups(ON_HOSTS), parse_stores(ON_HOSTS), now=NOW),
-        "explain-group-of-hosts": build_group_listing(explained("shop", answer=ON_HOSTS), zone=UTC),
-        "explain-group": build_group_listing(explained("shop"), zone=UTC),
-        "explain-peer": build_group_listing(explained("shop", member="Worker/2@a2"), zone=UTC),
+        "peers": build_peers_listing(parse_groups(TROUBLED), parse_group_etcds(TROUBLED), now=NOW),
+        "peers-of-hosts": build_peers_listing(parse_groups(ON_HOSTS), parse_group_etcds(ON_HOSTS), now=NOW),
+        "explain-group-of-hosts": build_group_explain_listing(explained("shop", answer=ON_HOSTS), zone=UTC),
+        "explain-group": build_group_explain_listing(explained("shop"), zone=UTC),
+        "explain-peer": build_group_explain_listing(explained("shop", member="Worker/2@a2"), zone=UTC),
     }

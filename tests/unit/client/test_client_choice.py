@@ -11,7 +11,7 @@ import pytest
 from quaestor_actors.client import host_calls, service_watch
 from quaestor_actors.client.choice import MemberPicker
 from quaestor_actors.client.host_calls import HostCallTable
-from quaestor_actors.client.routing import UsualDuration
+from quaestor_actors.client.routing import DurationEstimate
 from quaestor_actors.rpc.service_discovery_pb2 import PollServiceResponse
 
 
@@ -83,7 +83,7 @@ def test__member_that_seems_faster__wins_ties_only_while_the_service_is_busy():
 
 
 def test__method_that_becomes_slow__is_noticed_within_some_calls():
-    question, pace = UsualDuration(), UsualDuration()
+    question, pace = DurationEstimate(), DurationEstimate()
     question.record_duration(0.0005)
     for _ in range(100):
         pace.record_duration(0.0005)
@@ -183,7 +183,7 @@ def test__table__shows_the_calls_of_others_until_they_close_or_die(directory, mo
     second.publish_counts(row, running_calls=3, started_calls=12)
     third.close()
     assert (first.count_other_processes_calls(row), first.renew([("a:1", 1)], started_calls=1)[1]) == (3, 1)
-    monkeypatch.setattr(host_calls, "DEAD_AFTER_MS", -1)
+    monkeypatch.setattr(host_calls, "CLAIM_EXPIRY_MS", -1)
     first.renew([("a:1", 1)], started_calls=1)
     assert first.count_other_processes_calls(row) == 0
     first.close()

@@ -123,7 +123,7 @@ def test__slow_start__gives_a_new_member_few_calls(make_field, connect):
 
 
 def test__frequent_short_calls__skip_the_balancer_and_heed_the_load_of_other_hosts(make_field, connect, monkeypatch):
-    monkeypatch.setattr(routing, "LONG_CALL_FACTOR", float("inf"))
+    monkeypatch.setattr(routing, "LONG_CALL_TO_DISCOVERY_RATIO", float("inf"))
     monkeypatch.setattr(routing, "BALANCER_PROBE_INTERVAL_S", 3600)
     field = make_field(workers=2)
     busy, idle = field.workers

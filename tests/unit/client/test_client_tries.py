@@ -115,10 +115,10 @@ def test__location_that_failed__is_avoided_for_a_second() -> None:
     preference = LocationPreference(stick_s=0.0)
     preference.avoid_location(first, 10.0)
     preference.avoid_location(second, 10.5)
-    assert list(preference.list_avoided(10.9)) == [first, second]
-    assert list(preference.list_avoided(11.0)) == [second]
+    assert list(preference.list_avoided_locations(10.9)) == [first, second]
+    assert list(preference.list_avoided_locations(11.0)) == [second]
     preference.avoid_location(first, 11.1)
-    assert list(preference.list_avoided(11.2)) == [second, first]
+    assert list(preference.list_avoided_locations(11.2)) == [second, first]
 
 
 def test__every_location_has_failed__the_one_whose_failure_is_the_oldest_comes_next() -> None:

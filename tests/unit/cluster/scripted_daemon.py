@@ -13,8 +13,8 @@ import pytest
 from testbed.waiting import PATIENCE_S
 
 from quaestor_actors.cluster import Cluster, control_socket
-from quaestor_actors.cluster.control_socket import DaemonConnection, encode_line
-from quaestor_actors.cluster.protocol import DaemonMessage
+from quaestor_actors.cluster.control_socket import PeersDaemonConnection, encode_line
+from quaestor_actors.cluster.protocol import MessageFromDaemon
 from quaestor_actors.cluster.terms import read_boot_clock
 
 LEASE_S = 60.0
@@ -27,7 +27,7 @@ class ScriptedDaemon:
     def __init__(self, listener: socket.socket) -> None:
         """Take the socket to which members connect."""
         self._listener = listener
-        self._connections: list[DaemonConnection] = []
+        self._connections: list[PeersDaemonConnection] = []
 
     def join(self, **arguments: Any) -> Cluster:
         """Have this process join, as the leader."""
@@ -44,7 +44,7 @@ class ScriptedDaemon:
             fields: of `joined`.
         """
         connected, _ = self._listener.accept()
-        self._connections.append(DaemonConnection(connected, 0))
+        self._connections.append(PeersDaemonConnection(connected, 0))
         identifier = self.expect("join")["identifier"]
         peer = {"identifier": identifier, "host": "", "port": 0, "metadata": {}, "standby": False}
         leader = {"identifier": identifier, "token": 7}
@@ -66,7 +66,7 @@ class ScriptedDaemon:
         """Send a message over the last connection."""
         self._connections[-1].send(message)
 
-    def send_together(self, *messages: DaemonMessage) -> None:
+    def send_together(self, *messages: MessageFromDaemon) -> None:
         """Send messages in such a way that the member reads them at once."""
         self._connections[-1].send_line(b"".join(map(encode_line, messages)))
 
@@ -101,7 +101,7 @@ def scripted_daemon(folder: Path) -> Iterator[ScriptedDaemon]:
     """Take the place of the peers daemon for this process."""
     with pytest.MonkeyPatch.context() as patch, socket.socket(socket.AF_UNIX) as listener:
         patch.setenv("QUAESTOR_PEERS_DIR", str(folder))
-        with control_socket.open_short_address(str(folder), control_socket.SOCKET_NAME) as address:
+        with control_socket.open_short_address(str(folder), control_socket.CONTROL_SOCKET_NAME) as address:
             listener.bind(address)
         listener.listen()
         listener.settimeout(PATIENCE_S)

@@ -28,7 +28,7 @@ class World:
 
     def work(self, lead: TermState, *, exits: bool = True) -> LeaderWork:
         work = LeaderWork(1, exits)
-        lead.works.append(work)
+        lead.running_work.append(work)
         return work
 
 
@@ -141,4 +141,4 @@ def test__work_that_may_outlive_its_term_ends_nothing(world: World) -> None:
     world.work(world.lead(7, until=105), exits=False)
     world.now = 200
     assert world.terms.enforce_deadlines(200) == inf
-    assert not world.terms.is_working
+    assert not world.terms.has_running_work

@@ -25,15 +25,15 @@ from unit.config.config_fuzz_mutations import BYTE_MUTATIONS, MUTATIONS
 from quaestor_actors.config import (
     CLUSTER_FILE,
     LOAD_BALANCER_FILE,
-    LoadedCluster,
+    LoadedClusterConfig,
     hosts,
-    load_balancer,
     load_cluster,
+    load_standalone_balancer,
     managed_etcd,
 )
 from quaestor_actors.config import balancer as balancer_reader
 from quaestor_actors.core.agent import group
-from quaestor_actors.core.agent.launch import compute_fingerprints
+from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.agent.rules import build_member_rules, build_registrations
 from quaestor_actors.core.changes.plan import ChangePlan, build_plan
 from quaestor_actors.core.environment import COOKIE_VARIABLE
@@ -114,7 +114,7 @@ class Loading:
         contents = {CLUSTER_FILE: cluster_file, LOAD_BALANCER_FILE: balancer_file}
         for name, content in contents.items():
             (self._folder / name).write_bytes(content)
-        load = load_balancer if alone else load_cluster
+        load = load_standalone_balancer if alone else load_cluster
         started = time.process_time()
         try:
             loaded = load(self._folder, environ=ENVIRON)
@@ -167,7 +167,7 @@ def check_fault(fault: ConfigFault, content: bytes) -> None:
         assert 1 <= fault.column <= len(lines[fault.line - 1]) + 1
 
 
-def check_loaded(loaded: LoadedCluster) -> None:
+def check_loaded(loaded: LoadedClusterConfig) -> None:
     """Assert that all derived values of a specification can be computed, and that it is equal to its copy."""
     spec = loaded.spec
     assert all(line.isprintable() for line in loaded.warnings)
@@ -198,4 +198,4 @@ def _check_agent(agent: AgentSpec, spec: ClusterSpec) -> None:
     shlex.split(agent.arguments)
     if agent.process_count <= MOST_FINGERPRINTS:
         members = 0 if agent.floating is not None else agent.process_count
-        assert len(group.create_group(compute_fingerprints(agent)).members) == members
+        assert len(group.create_agent_state(compute_launch_fingerprints(agent)).members) == members

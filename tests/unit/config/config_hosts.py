@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors.config import CLUSTER_FILE, LoadedCluster, hosts, load_cluster, managed_etcd
+from quaestor_actors.config import CLUSTER_FILE, LoadedClusterConfig, hosts, load_cluster, managed_etcd
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.errors import ConfigError
@@ -30,7 +30,7 @@ def load(
     config: str = f"hosts: {THREE}",
     host: str | None = None,
     environ: dict[str, str] | None = None,
-) -> LoadedCluster:
+) -> LoadedClusterConfig:
     """Load a cluster, whose agents begin in line 4."""
     (folder / CLUSTER_FILE).write_text(f"clusterConfig:\n  {{name: c, {config}}}\nagents:\n{agents}\n")
     (folder / "run.py").touch()

@@ -9,7 +9,7 @@ import pytest
 from testbed.cluster import ROOT
 from unit.config.config_hosts import COOKIE, THREE, be
 
-from quaestor_actors.config import CLUSTER_FILE, LoadedCluster, actors, load_cluster
+from quaestor_actors.config import CLUSTER_FILE, LoadedClusterConfig, actors, load_cluster
 from quaestor_actors.core.restart import Intensity, RestartType
 from quaestor_actors.core.spec import ActorSpec
 from quaestor_actors.core.tree.user_actor_hosts import select_actor_hosts, select_local_actors
@@ -56,7 +56,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def load(folder: Path, actors: str, *, hosts: str | None = ABLE, agents: str = " []") -> LoadedCluster:
+def load(folder: Path, actors: str, *, hosts: str | None = ABLE, agents: str = " []") -> LoadedClusterConfig:
     """Load a cluster whose actors are in line 3."""
     of_hosts = "" if hosts is None else f"  hosts: {hosts}\n"
     text = f"clusterConfig:\n  name: c\n  actors: {actors}\n{of_hosts}agents:\n{agents}\n"
@@ -246,7 +246,7 @@ def test__broken_module__cannot_hurt_the_reader(folder: Path, monkeypatch: pytes
     assert complaints(folder, of_class("Plain")) == [
         f"{at}parts cannot be imported: ZeroDivisionError: division by zero"
     ]
-    monkeypatch.setattr(actors, "_IMPORT_TIMEOUT_S", 0.5)
+    monkeypatch.setattr(actors, "_CLASS_IMPORT_TIMEOUT_S", 0.5)
     (folder / "parts.py").write_text("import threading\nthreading.Event().wait()")
     assert complaints(folder, of_class("Plain")) == [f"{at}parts:Plain takes longer than 0.5 s to import"]
 

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, load_cluster
 from quaestor_actors.config.difference import diff_configurations
-from quaestor_actors.core.agent.launch import compute_fingerprints
+from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.changes.differences import describe_changes, diff_specs
 from quaestor_actors.core.changes.plan import build_plan
 from quaestor_actors.core.spec import JobSpec, MissedRuns
@@ -268,7 +268,7 @@ def test__changed_secret__replaces_members_and_shows_only_its_name(tmp_path):
     before = load(tmp_path, WITH_FILE, {"a.env": f"A={VALUE}\nB=1"})
     reordered = load(tmp_path, WITH_FILE, {"a.env": f"B=1\n# new\nA={VALUE}"})
     after = load(tmp_path, WITH_FILE, {"a.env": f"A=new-{VALUE}\nC=1"})
-    assert compute_fingerprints(before.spec.agents[0]) == compute_fingerprints(reordered.spec.agents[0])
+    assert compute_launch_fingerprints(before.spec.agents[0]) == compute_launch_fingerprints(reordered.spec.agents[0])
     plan = build_plan(before.spec, after.spec)
     assert [str(action) for action in plan.actions] == ["replace  web/1: envFile: A changed, B removed, C added"]
     assert VALUE not in repr((plan, before, after))

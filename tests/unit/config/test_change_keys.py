@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from quaestor_actors.cli.doctor.configuration import check_configuration
-from quaestor_actors.config import CLUSTER_FILE, LoadedCluster, load_cluster
-from quaestor_actors.core.agent.launch import compute_fingerprints
+from quaestor_actors.config import CLUSTER_FILE, LoadedClusterConfig, load_cluster
+from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.agent.rules import compute_max_surge
 from quaestor_actors.core.changes.differences import diff_specs
 from quaestor_actors.errors import ConfigError
@@ -16,7 +16,7 @@ from quaestor_actors.errors import ConfigError
 STEP = "executablePath: sh, restart: transient, probe: none"
 
 
-def load(directory: Path, agents: str, *, defaults: str = "") -> LoadedCluster:
+def load(directory: Path, agents: str, *, defaults: str = "") -> LoadedClusterConfig:
     """Load a cluster with these agents and defaults, each the inside of a mapping."""
     text = f"clusterConfig: {{name: c}}\nagentDefaults: {{{defaults}}}\nagents: {{{agents}}}\n"
     (directory / CLUSTER_FILE).write_text(text)
@@ -76,7 +76,7 @@ def test__both_keys__added__are_in_the_plan_and_replace_no_member(tmp_path: Path
     new = load(tmp_path, f"Migrate: {{{STEP}, maxRunSeconds: 90, neverRunTwice: true}}, {web}").spec.agents[0]
     assert (new.max_run_s, new.job) == (90, None)
     assert diff_specs(old, new) == (("neverRunTwice", False, True), ("maxRunSeconds", None, 90))
-    assert compute_fingerprints(old) == compute_fingerprints(new)
+    assert compute_launch_fingerprints(old) == compute_launch_fingerprints(new)
 
 
 def test__max_run_seconds__nobody_waits_for_the_end__is_an_error(tmp_path: Path) -> None:

@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors.config import CLUSTER_FILE, LoadedCluster, load_cluster
+from quaestor_actors.config import CLUSTER_FILE, LoadedClusterConfig, load_cluster
 from quaestor_actors.core.spec import Condition
 from quaestor_actors.errors import ConfigError
 
 
-def loaded(folder: Path, *agents: str) -> LoadedCluster:
+def loaded(folder: Path, *agents: str) -> LoadedClusterConfig:
     """Load a cluster with one agent in each line, from line 3 on; `RUN` stands for a program."""
     run = "executablePath: run.py"
     lines = [f"- {{{agent.replace('RUN', run)}}}" for agent in agents]

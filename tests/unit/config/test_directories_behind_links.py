@@ -9,7 +9,7 @@ import pytest
 from support.directories import point_at
 
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
-from quaestor_actors.core.agent.launch import compute_fingerprints
+from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.util.directory_names import (
     build_stable_path,
@@ -55,7 +55,9 @@ def test__next_release__changes_agents__although_the_file_is_the_same(releases: 
     before = agents(releases / "current")
     point_at(releases / "current", "releases/2")
     after = agents(releases / "current")
-    changed = [name for name in before if compute_fingerprints(before[name]) != compute_fingerprints(after[name])]
+    changed = [
+        name for name in before if compute_launch_fingerprints(before[name]) != compute_launch_fingerprints(after[name])
+    ]
     assert changed == ["Own", "Inside", "Script", "Option"]
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, load_balancer, load_cluster
+from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, load_cluster, load_standalone_balancer
 from quaestor_actors.errors import ConfigError
 
 HEAD = "clusterConfig: {name: c}\n"
@@ -178,10 +178,10 @@ def test__document__not_a_readable_file__is_one_fault(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="not a regular file"):
         load_cluster(tmp_path, environ={})
     with pytest.raises(ConfigError, match="there is no such file"):
-        load_balancer(tmp_path, environ={})
+        load_standalone_balancer(tmp_path, environ={})
     (tmp_path / LOAD_BALANCER_FILE).write_bytes(b"#" * 3_000_000)
     with pytest.raises(ConfigError, match="larger than 2 MiB"):
-        load_balancer(tmp_path, environ={})
+        load_standalone_balancer(tmp_path, environ={})
 
 
 def test__both_files__many_faults__are_reported_at_once_in_order(tmp_path: Path) -> None:

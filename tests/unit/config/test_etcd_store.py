@@ -10,7 +10,13 @@ import pytest
 from support.certificates import Authority
 
 from quaestor_actors.cli.doctor.configuration import _check_secret_files
-from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, LoadedCluster, load_balancer, load_cluster
+from quaestor_actors.config import (
+    CLUSTER_FILE,
+    LOAD_BALANCER_FILE,
+    LoadedClusterConfig,
+    load_cluster,
+    load_standalone_balancer,
+)
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.errors import ConfigError
@@ -21,7 +27,7 @@ HEAD = "clusterConfig: {name: c}\n"
 
 def cluster(
     folder: Path, text: str, *, balancer: str | None = None, environ: dict[str, str] | None = None
-) -> LoadedCluster:
+) -> LoadedClusterConfig:
     """Load a cluster with these agents, and a balancer's file if there is one."""
     (folder / CLUSTER_FILE).write_text(f"{HEAD}agents:\n{text}")
     (folder / "run.py").touch()
@@ -30,13 +36,13 @@ def cluster(
     return load_cluster(folder, environ={"PATH": "", **(environ or {})})
 
 
-def alone(folder: Path, text: str, *, environ: dict[str, str] | None = None) -> LoadedCluster:
+def alone(folder: Path, text: str, *, environ: dict[str, str] | None = None) -> LoadedClusterConfig:
     """Load a balancer alone."""
     (folder / LOAD_BALANCER_FILE).write_text(text)
-    return load_balancer(folder, environ=environ or {})
+    return load_standalone_balancer(folder, environ=environ or {})
 
 
-def external(folder: Path, keys: str, *, environ: dict[str, str] | None = None) -> LoadedCluster:
+def external(folder: Path, keys: str, *, environ: dict[str, str] | None = None) -> LoadedClusterConfig:
     """Load a cluster with an external etcd, whose further keys are in line 5."""
     return cluster(folder, f"- agentType: KeyValueStore\n  processCount: 0\n  {keys}\n", environ=environ)
 

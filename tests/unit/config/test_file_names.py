@@ -10,9 +10,9 @@ from quaestor_actors.config import (
     CLUSTER_FILE,
     LOAD_BALANCER_FILE,
     find_config_directory,
-    find_leading_file,
-    load_balancer,
+    find_main_config_file,
     load_cluster,
+    load_standalone_balancer,
 )
 from quaestor_actors.errors import ConfigError
 
@@ -30,7 +30,7 @@ def test__other_spelling__is_read(tmp_path: Path, ending: str) -> None:
         assert loaded.spec.balancer.port == 5999
         assert loaded.warnings == ()
         assert [file.name for file in loaded.files] == [f"quaestor.cluster.{ending}", f"quaestor.loadbalancer.{ending}"]
-    assert load_balancer(tmp_path, environ={}).spec.balancer == loaded.spec.balancer
+    assert load_standalone_balancer(tmp_path, environ={}).spec.balancer == loaded.spec.balancer
 
 
 def test__second_spelling_beside_the_usual__is_a_warning(tmp_path: Path) -> None:
@@ -86,7 +86,7 @@ def test__similar_name__is_reported_with_a_remedy(tmp_path: Path, name: str) -> 
     assert str(caught.value) == f"{LOAD_BALANCER_FILE}: not found in {tmp_path}; rename {tmp_path / name} to that"
     for place in (tmp_path, tmp_path / name):
         with pytest.raises(ConfigError, match=rf"{LOAD_BALANCER_FILE}.*rename|rename it to {LOAD_BALANCER_FILE}"):
-            find_leading_file(place, cwd=tmp_path)
+            find_main_config_file(place, cwd=tmp_path)
     # A cluster does not need that file.
     (tmp_path / CLUSTER_FILE).write_text(CLUSTER)
     (warning,) = load_cluster(tmp_path, environ={}).warnings
@@ -125,9 +125,9 @@ def test__folder_that_cannot_be_listed__has_the_usual_names(tmp_path: Path) -> N
 
 def test__leading_file__is_the_cluster_s_unless_only_the_balancer_s_is_named_or_there(tmp_path: Path) -> None:
     (tmp_path / LOAD_BALANCER_FILE).write_text(BALANCER)
-    assert find_leading_file(tmp_path, cwd=tmp_path) == (tmp_path, LOAD_BALANCER_FILE)
+    assert find_main_config_file(tmp_path, cwd=tmp_path) == (tmp_path, LOAD_BALANCER_FILE)
     (tmp_path / CLUSTER_FILE).write_text(CLUSTER)
-    assert find_leading_file(tmp_path, cwd=tmp_path) == (tmp_path, CLUSTER_FILE)
-    assert find_leading_file(tmp_path / LOAD_BALANCER_FILE, cwd=tmp_path) == (tmp_path, LOAD_BALANCER_FILE)
+    assert find_main_config_file(tmp_path, cwd=tmp_path) == (tmp_path, CLUSTER_FILE)
+    assert find_main_config_file(tmp_path / LOAD_BALANCER_FILE, cwd=tmp_path) == (tmp_path, LOAD_BALANCER_FILE)
     with pytest.raises(ConfigError, match=f"not found in {tmp_path / 'gone'}; name its directory"):
-        find_leading_file(tmp_path / "gone", cwd=tmp_path)
+        find_main_config_file(tmp_path / "gone", cwd=tmp_path)

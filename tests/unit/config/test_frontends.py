@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors.config import LOAD_BALANCER_FILE, load_balancer
+from quaestor_actors.config import LOAD_BALANCER_FILE, load_standalone_balancer
 from quaestor_actors.errors import ConfigError
 
 
 def frontends(folder: Path, value: str) -> int:
     (folder / LOAD_BALANCER_FILE).write_text(f"loadBalancerConfig:\n  frontends: {value}\n")
-    spec = load_balancer(folder, environ={}).spec.balancer
+    spec = load_standalone_balancer(folder, environ={}).spec.balancer
     assert spec is not None
     return spec.frontends
 

@@ -16,7 +16,7 @@ from unit.config.config_fuzz_documents import documents, good_values, written
 from unit.config.config_fuzz_mutations import KEYS, KINDS
 
 from quaestor_actors.config.yaml import loader as yaml_loader
-from quaestor_actors.config.yaml.report import MAX_ERRORS
+from quaestor_actors.config.yaml.report import MAX_REPORTED_ERRORS
 
 AGENT = b"clusterConfig: {name: a}\nagents: [{agentType: A, executablePath: /bin/sh, %b}]"
 AGENTS = b"clusterConfig: {name: a}\nagents: %b"
@@ -102,8 +102,8 @@ def test__many_faults__are_limited__and_take_linear_time(content: Callable[[int]
     with loading() as folder:
         fewer, more = (calls_in(lambda size=size: folder.check(content(size), b"")) for size in (300, 900))
         assert more < 4 * fewer
-        assert len(folder.last_faults) == MAX_ERRORS + 1
-        assert folder.last_faults[0].message == f"more than {MAX_ERRORS} errors"
+        assert len(folder.last_faults) == MAX_REPORTED_ERRORS + 1
+        assert folder.last_faults[0].message == f"more than {MAX_REPORTED_ERRORS} errors"
 
 
 def test__large_file_as_a_certificate__is_a_fault_and_is_not_read(tmp_path: Path) -> None:

@@ -20,13 +20,13 @@ import pytest
 from support.certificates import Authority
 from unit.config.config_fuzz_documents import good_values
 
-from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, actors, load_balancer, load_cluster
+from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, actors, load_cluster, load_standalone_balancer
 from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.store import ETCD_CLIENT_KEYS, ETCD_MEMBER_KEYS
-from quaestor_actors.core.agent.launch import compute_fingerprints
+from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.changes.differences import FIELD_LABELS, diff_specs
 from quaestor_actors.core.changes.plan import build_plan
-from quaestor_actors.core.keys.agent import JOB_KEYS, AgentKeys, FloatingKeys
+from quaestor_actors.core.keys.agent import JOB_ONLY_KEYS, AgentKeys, FloatingKeys
 from quaestor_actors.core.keys.balancer import BalancingKeys, DnsKeys, LoadBalancerKeys, XdsKeys
 from quaestor_actors.core.keys.cluster import ActorKeys, ApiKeys, ClusterKeys, EtcdKeys, HostKeys, MetricsKeys
 from quaestor_actors.core.keys.declaration import ChangeEffect, SectionKeys
@@ -133,7 +133,7 @@ BESIDE: dict[str, dict[str, Any]] = {
     "clientPrivateKeyFile": {"clientCertificate": "own.pem"},
     "enforceMutualTls": {"certificate": "own.pem", "privateKeyFile": "own.key"},
     "mail": {"program": None, "secretsFile": "secrets"},
-    **{key: {"schedule": "@daily"} for key in JOB_KEYS},
+    **{key: {"schedule": "@daily"} for key in JOB_ONLY_KEYS},
     "periodSeconds": {"intensity": 5},
     "privateKeyFile": {"certificate": "own.pem"},
     "probeCommand": {"probe": "exec"},
@@ -200,7 +200,7 @@ def specification(folder: Path, kind: type[SectionKeys], keys: dict[str, Any]) -
     (folder / (LOAD_BALANCER_FILE if is_balancers else CLUSTER_FILE)).write_text(json.dumps(file))
     try:
         if is_balancers:
-            return load_balancer(folder, environ={}).spec
+            return load_standalone_balancer(folder, environ={}).spec
         return load_cluster(folder, environ={"PATH": "/usr/bin:/bin"}, host="a1", is_tolerant=True).spec
     except ConfigError:
         return None
@@ -211,7 +211,7 @@ def test__every_key__changes_the_specification_and_is_named_in_plans(
     folder: Path, monkeypatch: pytest.MonkeyPatch, kind: type[SectionKeys], key: str
 ) -> None:
     # Importing the class takes longer than everything else here.
-    monkeypatch.setattr(actors, "_test_import_class", lambda *_: ())
+    monkeypatch.setattr(actors, "_import_class_in_subprocess", lambda *_: ())
     beside = {name: value for name, value in BESIDE.get(key, {}).items() if name in kind.list_key_names()}
     without = specification(folder, kind, beside)
     values = VALUES.get(key, good_values(kind)[key])
@@ -238,7 +238,7 @@ def observe_effect(old: ClusterSpec, new: ClusterSpec) -> ChangeEffect:
     if re.search(r"cannot change .*while (it|the cluster) runs", build_plan(old, new).refusal or ""):
         return ChangeEffect.REFUSE
     before, after = (
-        {name: fingerprint for agent in spec.agents for name, fingerprint in compute_fingerprints(agent).items()}
+        {name: fingerprint for agent in spec.agents for name, fingerprint in compute_launch_fingerprints(agent).items()}
         | {actor.name: actor.made_of for actor in spec.actors}
         for spec in (old, new)
     )

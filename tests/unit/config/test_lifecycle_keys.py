@@ -8,7 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, LoadedCluster, load_balancer, load_cluster
+from quaestor_actors.config import (
+    CLUSTER_FILE,
+    LOAD_BALANCER_FILE,
+    LoadedClusterConfig,
+    load_cluster,
+    load_standalone_balancer,
+)
 from quaestor_actors.core.agent.rules import build_member_rules
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.restart import AutoShutdown, Backoff, Intensity, RestartType, Strategy
@@ -19,14 +25,14 @@ HEAD = "clusterConfig: {name: c}\n"
 TRANSIENT = "restart: transient\n    "
 
 
-def loaded(folder: Path, text: str) -> LoadedCluster:
+def loaded(folder: Path, text: str) -> LoadedClusterConfig:
     """Load a cluster file with this text; `run.py` in its folder is a program."""
     (folder / CLUSTER_FILE).write_text(text)
     (folder / "run.py").touch()
     return load_cluster(folder, environ={"PATH": ""})
 
 
-def with_agent(folder: Path, keys: str) -> LoadedCluster:
+def with_agent(folder: Path, keys: str) -> LoadedClusterConfig:
     """Load a cluster with one agent, whose further keys begin in line 5."""
     return loaded(folder, f"{HEAD}agents:\n  - agentType: A\n    executablePath: run.py\n    {keys}\n")
 
@@ -389,7 +395,7 @@ def test__builtin_balancer__keys_of_processes__are_warnings_unless_default(tmp_p
 def test__balancer_file__keys_of_processes_and_probes__are_warnings(tmp_path: Path) -> None:
     text = "agents:\n- {agentType: Worker, ports: [1], dependsOn: [gone], probe: tcp}\n"
     (tmp_path / LOAD_BALANCER_FILE).write_text(text)
-    alone = load_balancer(tmp_path, environ={})
+    alone = load_standalone_balancer(tmp_path, environ={})
     assert [line.partition(": ")[2] for line in alone.warnings] == [
         "agents[0].dependsOn: has no effect here; the balancer starts no process",
         "agents[0].probe: has no effect here; the balancer always checks services by gRPC",

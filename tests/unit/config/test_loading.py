@@ -15,12 +15,12 @@ from cryptography.x509.oid import NameOID
 from quaestor_actors.config import (
     CLUSTER_FILE,
     LOAD_BALANCER_FILE,
-    LoadedCluster,
+    LoadedClusterConfig,
     find_config_directory,
     find_default_config_directory,
-    find_leading_file,
-    load_balancer,
+    find_main_config_file,
     load_cluster,
+    load_standalone_balancer,
 )
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec, RecyclingSpec, ShutdownAction
@@ -30,7 +30,7 @@ CONF = Path(__file__).parents[3] / "conf"
 HEAD = "clusterConfig: {name: c}\n"
 
 
-def loaded(folder: Path, text: str, environ: dict[str, str] | None = None) -> LoadedCluster:
+def loaded(folder: Path, text: str, environ: dict[str, str] | None = None) -> LoadedClusterConfig:
     """Load a cluster file with this text; `run.py` in its folder is a program."""
     (folder / CLUSTER_FILE).write_text(text)
     (folder / "run.py").touch()
@@ -69,7 +69,7 @@ def test__sample__loads_without_warnings(tmp_path: Path) -> None:
 
 
 def test__sample_balancer_alone__has_the_workers_as_static_agents() -> None:
-    alone = load_balancer(CONF, environ={})
+    alone = load_standalone_balancer(CONF, environ={})
     assert alone.warnings == ()
     assert alone.spec.name == "loadbalancer-5150"
     assert alone.spec.agents == ()
@@ -84,10 +84,10 @@ def test__defaults__are_those_of_the_specs(tmp_path: Path) -> None:
     assert load_balancer_text(tmp_path, "agents: []\n").spec.balancer == BalancerSpec()
 
 
-def load_balancer_text(folder: Path, text: str) -> LoadedCluster:
+def load_balancer_text(folder: Path, text: str) -> LoadedClusterConfig:
     """Load a load balancer file with this text."""
     (folder / LOAD_BALANCER_FILE).write_text(text)
-    return load_balancer(folder, environ={})
+    return load_standalone_balancer(folder, environ={})
 
 
 def test__every_key__any_case__sets_its_field(tmp_path: Path) -> None:
@@ -255,9 +255,9 @@ def test__no_directory_named__current_one_with_either_file_precedes_the_defaults
     for folder in (defaults, cwd):
         folder.mkdir()
     (defaults / CLUSTER_FILE).touch()
-    assert find_leading_file(None, cwd=cwd, defaults=defaults) == (defaults, CLUSTER_FILE)
+    assert find_main_config_file(None, cwd=cwd, defaults=defaults) == (defaults, CLUSTER_FILE)
     (cwd / LOAD_BALANCER_FILE).touch()
-    assert find_leading_file(None, cwd=cwd, defaults=defaults) == (cwd, LOAD_BALANCER_FILE)
+    assert find_main_config_file(None, cwd=cwd, defaults=defaults) == (cwd, LOAD_BALANCER_FILE)
     with pytest.raises(ConfigError, match=f"{CLUSTER_FILE}: not found in {cwd}; name its directory"):
         find_config_directory(None, CLUSTER_FILE, cwd=cwd, defaults=defaults)
 
@@ -272,7 +272,7 @@ def test__no_directory_named__similar_file_name_precedes_the_defaults(tmp_path: 
     with pytest.raises(ConfigError, match=message):
         find_config_directory(None, CLUSTER_FILE, cwd=cwd, defaults=defaults)
     with pytest.raises(ConfigError, match=message):
-        find_leading_file(None, cwd=cwd, defaults=defaults)
+        find_main_config_file(None, cwd=cwd, defaults=defaults)
 
 
 def write_pair(folder: Path, name: str) -> None:

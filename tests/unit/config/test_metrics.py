@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from unit.config.config_hosts import agent, complaints, load
 
-from quaestor_actors.config.balancer import load_balancer
+from quaestor_actors.config.balancer import load_standalone_balancer
 from quaestor_actors.core.spec import MetricsSpec
 from quaestor_actors.errors import ConfigError
 
@@ -17,7 +17,7 @@ WORKER = "\nagents: {Worker: {ports: [5161]}}\n"
 def balancer(folder: Path, config: str) -> MetricsSpec | None:
     """Return the address of the metrics of a balancer that runs alone."""
     (folder / "quaestor.loadbalancer.config.yml").write_text(f"loadBalancerConfig: {{{config}}}{WORKER}")
-    return load_balancer(folder, environ={}).spec.metrics
+    return load_standalone_balancer(folder, environ={}).spec.metrics
 
 
 def test__cluster__has_metrics(tmp_path: Path) -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
-from quaestor_actors.config.checks.this_host import NotThisHostError, identify_this_host, select_listen_address
+from quaestor_actors.config.checks.this_host import HostIdentificationError, identify_this_host, select_listen_address
 from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConfigError
@@ -101,12 +101,12 @@ def test__missing_own_address__may_pass_while_the_network_is_down(
         lambda: select_listen_address("node", addresses=addresses, local_ips=local),
         lambda: identify_this_host({"node": addresses}, chosen_host=None, local_ips=local),
     ):
-        with pytest.raises(NotThisHostError) as caught:
+        with pytest.raises(HostIdentificationError) as caught:
             ask()
         assert caught.value.may_be_temporary is may_pass
 
 
-PLACE = PlaceInFile(line=3, column=5, path="agents[0].executablePath")
+PLACE = PlaceInFile(line=3, column=5, key_path="agents[0].executablePath")
 
 
 def test__lack__is_a_fault__or_a_warning_if_the_rest_may_run() -> None:

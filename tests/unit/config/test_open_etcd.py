@@ -9,14 +9,14 @@ from typing import Any
 import pytest
 from unit.config.config_hosts import be
 
-from quaestor_actors.config import CLUSTER_FILE, LoadedCluster, load_cluster
+from quaestor_actors.config import CLUSTER_FILE, LoadedClusterConfig, load_cluster
 from quaestor_actors.core.etcd.agent import manages_etcd
 
 CLIENTS = "--listen-client-urls=https://10.0.0.7:2379"
 PEERS = "--listen-peer-urls https://10.0.0.7:2380"
 
 
-def load(directory: Path, keys: dict[str, Any], *, has_hosts: bool = False, **environ: str) -> LoadedCluster:
+def load(directory: Path, keys: dict[str, Any], *, has_hosts: bool = False, **environ: str) -> LoadedClusterConfig:
     """Load a cluster with this etcd agent; with hosts, on the second of two."""
     (directory / "etcd.py").touch()
     hosts = {"hosts": {"a1": {"address": "10.0.0.7"}, "a2": {"address": "10.0.0.8"}}} if has_hosts else {}
@@ -26,7 +26,7 @@ def load(directory: Path, keys: dict[str, Any], *, has_hosts: bool = False, **en
     return load_cluster(directory, environ=environ, host="a2" if has_hosts else None)
 
 
-def find_open(loaded: LoadedCluster) -> str:
+def find_open(loaded: LoadedClusterConfig) -> str:
     """Return the addresses in the warning."""
     found = "".join(each for each in loaded.warnings if "open to the network" in each)
     assert not found or "clusterConfig.etcd" in found

@@ -10,9 +10,9 @@ from quaestor_actors.config import (
     CLUSTER_FILE,
     LOAD_BALANCER_FILE,
     find_config_directory,
-    find_leading_file,
-    load_balancer,
+    find_main_config_file,
     load_cluster,
+    load_standalone_balancer,
 )
 from quaestor_actors.errors import ConfigError
 
@@ -75,7 +75,7 @@ def program(folder: Path, name: str) -> Path:
 def test__one_file_for_both_programs__is_a_cluster(tmp_path: Path) -> None:
     (tmp_path / OF_BOTH).write_text(BEFORE_0_7)
     worker = program(tmp_path, "bin/Worker")
-    assert find_leading_file(None, cwd=tmp_path) == (tmp_path, CLUSTER_FILE)
+    assert find_main_config_file(None, cwd=tmp_path) == (tmp_path, CLUSTER_FILE)
     for named in (tmp_path, tmp_path / OF_BOTH):
         assert find_config_directory(named, CLUSTER_FILE, cwd=Path("/")) == tmp_path
     loaded = load_cluster(tmp_path, environ={})
@@ -96,7 +96,7 @@ def test__one_file_for_both_programs__is_a_cluster(tmp_path: Path) -> None:
 def test__one_file_for_both_programs__is_a_balancer_alone(tmp_path: Path) -> None:
     (tmp_path / OF_BOTH).write_text(BEFORE_0_7)
     assert find_config_directory(tmp_path, LOAD_BALANCER_FILE, cwd=Path("/")) == tmp_path
-    loaded = load_balancer(tmp_path, environ={})
+    loaded = load_standalone_balancer(tmp_path, environ={})
     assert loaded.spec.balancer is not None
     assert loaded.spec.balancer.port == 25150
     assert [agent.ports for agent in loaded.spec.static_agents] == [(25161, 25162)]

@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 from testbed.etcd import program
 
-from quaestor_actors.config import CLUSTER_FILE, LoadedCluster, load_cluster
+from quaestor_actors.config import CLUSTER_FILE, LoadedClusterConfig, load_cluster
 from quaestor_actors.core.agent.rules import build_member_rules
 from quaestor_actors.core.changes.planning import plan_change
-from quaestor_actors.core.etcd.agent import find_cookie_directory, find_managed_etcd, read_flags
+from quaestor_actors.core.etcd.agent import find_certificate_directory, find_managed_etcd, read_etcd_flags
 from quaestor_actors.errors import ConfigError
 
 ETCD = str(program("etcd"))
@@ -28,7 +28,7 @@ def _as_a_user(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def load(
     directory: Path, *agents: dict[str, Any], count: int = 0, host: str | None = None, **keys: Any
-) -> LoadedCluster:
+) -> LoadedClusterConfig:
     hosts = {f"a{number}": {"address": f"127.0.0.{number}"} for number in range(1, count + 1)}
     document = {"clusterConfig": {"name": "c", **({"hosts": hosts} if hosts else {}), **keys}, "agents": agents}
     (directory / CLUSTER_FILE).write_text(json.dumps(document))
@@ -51,14 +51,14 @@ def test__one_key__gives_an_etcd_that_requires_certificates_on_both_ports(
 ) -> None:
     loaded = load(tmp_path, etcd=value, count=count, host="a1" if count else None)
     (agent,), (found,) = loaded.spec.agents, loaded.spec.stores
-    flags = read_flags(agent)
+    flags = read_etcd_flags(agent)
     assert not loaded.warnings
     assert flags["client-cert-auth"] == flags["peer-client-cert-auth"] == "true"
     assert flags["initial-cluster"].count("=https://") == len(found.endpoints) == max(1, count)
     assert flags["listen-client-urls"] == "https://127.0.0.1:2379"
     assert (found.use_tls, found.tls.client_certificate) == (True, flags["cert-file"])
-    assert find_cookie_directory(agent) == flags["data-dir"] == str(tmp_path / "quaestor" / "c" / "etcd-2379")
-    assert build_member_rules(agent, loaded.spec, cpu_count=1).waits_for_hosts is (count > 1)
+    assert find_certificate_directory(agent) == flags["data-dir"] == str(tmp_path / "quaestor" / "c" / "etcd-2379")
+    assert build_member_rules(agent, loaded.spec, cpu_count=1).needs_other_hosts_to_serve is (count > 1)
     assert not (tmp_path / "quaestor").exists()
 
 
@@ -69,7 +69,7 @@ def test__false__gives_none(tmp_path: Path) -> None:
 def test__host_outside_its_list__has_a_certificate_and_no_member(tmp_path: Path) -> None:
     spec = load(tmp_path, etcd={"hosts": ["a1"], "port": 12379, "dataDirectory": "d"}, count=2, host="a2").spec
     assert find_managed_etcd(spec) is None
-    assert find_cookie_directory(spec.agents[0]) == str(tmp_path / "d")
+    assert find_certificate_directory(spec.agents[0]) == str(tmp_path / "d")
     assert (spec.stores[0].endpoints, spec.stores[0].use_tls) == ((("127.0.0.1", 12379),), True)
 
 

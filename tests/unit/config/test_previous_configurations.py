@@ -15,11 +15,15 @@ from testbed.waiting import wait_until
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE
 from quaestor_actors.config.locate import LEGACY_COMBINED_FILE
-from quaestor_actors.core.agent.launch import build_launch_spec, compute_fingerprints
+from quaestor_actors.core.agent.launch import build_launch_spec, compute_launch_fingerprints
 from quaestor_actors.core.changes.plan import build_plan
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.errors import ConfigError
-from quaestor_actors.operations.queries.configuration import ConfigurationReading, read_cluster, read_load_balancer
+from quaestor_actors.operations.queries.configuration import (
+    ConfigurationReading,
+    read_cluster_config,
+    read_load_balancer_config,
+)
 
 CLUSTER = """
 clusterConfig: {name: c}
@@ -31,7 +35,7 @@ BALANCER = "loadBalancerConfig: {port: 5155}\n"
 
 
 def again(reading: ConfigurationReading) -> ConfigurationReading:
-    return read_cluster(None, previous=reading.configuration)
+    return read_cluster_config(None, previous=reading.configuration)
 
 
 @pytest.mark.parametrize(
@@ -40,7 +44,7 @@ def again(reading: ConfigurationReading) -> ConfigurationReading:
 def test__changed_or_removed_files__are_read_as_they_were(tmp_path: Path, names: tuple[str, ...]) -> None:
     for name, text in zip(names, (CLUSTER, BALANCER), strict=False):
         (tmp_path / name).write_text(text)
-    before = read_cluster(tmp_path)
+    before = read_cluster_config(tmp_path)
     (tmp_path / names[0]).write_text("agents: {")
     (tmp_path / LOAD_BALANCER_FILE).write_text("loadBalancerConfig: {port: 5156}\n")
     assert (again(before).spec, again(before).configuration) == (before.spec, before.configuration)
@@ -52,11 +56,11 @@ def test__changed_or_removed_files__are_read_as_they_were(tmp_path: Path, names:
 def test__balancer_that_runs_alone__is_read_as_it_was(tmp_path: Path) -> None:
     file = tmp_path / LEGACY_COMBINED_FILE
     file.write_text(BALANCER)
-    before = read_load_balancer(tmp_path)
+    before = read_load_balancer_config(tmp_path)
     file.write_text(BALANCER.replace("5155", "5156"))
-    after = read_load_balancer(None, previous=before.configuration)
+    after = read_load_balancer_config(None, previous=before.configuration)
     assert (after.spec, after.spec.digest) == (before.spec, before.spec.digest)
-    assert not before.configuration.is_equivalent_to(read_load_balancer(tmp_path).configuration)
+    assert not before.configuration.is_equivalent_to(read_load_balancer_config(tmp_path).configuration)
 
 
 def test__fault_in_a_former_file__has_its_place_there(tmp_path: Path) -> None:
@@ -65,7 +69,7 @@ def test__fault_in_a_former_file__has_its_place_there(tmp_path: Path) -> None:
         files={str(file): b"clusterConfig: {name: c}\nagents:\n  - 5\n"}, folder=str(tmp_path), links={}, digest=""
     )
     with pytest.raises(ConfigError, match=rf"^{re.escape(str(file))}:3:5: agents\[0\]: "):
-        read_cluster(None, previous=former)
+        read_cluster_config(None, previous=former)
 
 
 # A link to a release
@@ -96,18 +100,18 @@ def current(tmp_path: Path) -> Path:
 
 
 def test__configuration_of_the_release_before__changes_no_member(current: Path) -> None:
-    before = read_cluster(current)
+    before = read_cluster_config(current)
     point_at(current, "releases/42")
     after = again(before)
     assert build_plan(before.spec, after.spec).actions == ()
     assert after.configuration.is_equivalent_to(before.configuration)
-    assert [compute_fingerprints(each) for each in before.spec.agents] == [
-        compute_fingerprints(each) for each in after.spec.agents
+    assert [compute_launch_fingerprints(each) for each in before.spec.agents] == [
+        compute_launch_fingerprints(each) for each in after.spec.agents
     ]
 
 
 def test__removed_release__is_not_looked_for(current: Path) -> None:
-    before = read_cluster(current)
+    before = read_cluster_config(current)
     shutil.copytree(current, current.parent / "releases" / "43")
     point_at(current, "releases/43")
     shutil.rmtree(current.parent / "releases" / "41")
@@ -117,7 +121,7 @@ def test__removed_release__is_not_looked_for(current: Path) -> None:
 
 
 def test__member_of_the_release_before__starts_there(current: Path, tmp_path: Path) -> None:
-    script = read_cluster(current).spec.agents[1]
+    script = read_cluster_config(current).spec.agents[1]
     launch = build_launch_spec(replace(script, environment=(("HOME", f"{current}/home:{current}s"),)), 1)
     log = tmp_path / "log"
 

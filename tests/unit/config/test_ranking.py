@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors.config import LOAD_BALANCER_FILE, balancer, load_balancer
+from quaestor_actors.config import LOAD_BALANCER_FILE, balancer, load_standalone_balancer
 from quaestor_actors.core.spec import BalancerSpec
 from quaestor_actors.errors import ConfigError
 
@@ -24,7 +24,7 @@ Install = Callable[[str], None]
 
 def read(folder: Path, keys: str) -> BalancerSpec:
     (folder / LOAD_BALANCER_FILE).write_text(f"loadBalancerConfig:\n  {keys}\n")
-    spec = load_balancer(folder, environ={}).spec.balancer
+    spec = load_standalone_balancer(folder, environ={}).spec.balancer
     assert spec is not None
     return spec
 

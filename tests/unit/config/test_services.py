@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, load_balancer, load_cluster
-from quaestor_actors.config.loaded import LoadedCluster
+from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, load_cluster, load_standalone_balancer
+from quaestor_actors.config.loaded import LoadedClusterConfig
 from quaestor_actors.core.changes.differences import describe_changes, diff_specs
 from quaestor_actors.core.spec import BalancerSpec, ServiceSpec
 from quaestor_actors.errors import ConfigError
@@ -22,18 +22,18 @@ agents:
 """
 
 
-def load(folder: Path, services: str, *, agents: str = GREETER, beside: str = "") -> LoadedCluster:
+def load(folder: Path, services: str, *, agents: str = GREETER, beside: str = "") -> LoadedClusterConfig:
     text = f"loadBalancerConfig:\n  services: {services}\n  {beside}\nagents: [{agents}]\n"
     (folder / LOAD_BALANCER_FILE).write_text(text)
-    return load_balancer(folder, environ={})
+    return load_standalone_balancer(folder, environ={})
 
 
-def balancer_of(loaded: LoadedCluster) -> BalancerSpec:
+def balancer_of(loaded: LoadedClusterConfig) -> BalancerSpec:
     assert loaded.spec.balancer is not None
     return loaded.spec.balancer
 
 
-def warnings_of(loaded: LoadedCluster) -> list[str]:
+def warnings_of(loaded: LoadedClusterConfig) -> list[str]:
     return [line.partition("loadBalancerConfig.services.")[2] for line in loaded.warnings if ".services." in line]
 
 

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, load_pem_priv
 from cryptography.x509.oid import NameOID
 from support.certificates import Authority, PrivateKey, private_pem
 
-from quaestor_actors.config import load_balancer, load_cluster
+from quaestor_actors.config import load_cluster, load_standalone_balancer
 from quaestor_actors.config.checks.certificate import check_ca_file, check_client_certificate
 from quaestor_actors.config.keys.sections import ConfigSection, read_section
 from quaestor_actors.config.yaml.document import read_document
@@ -64,7 +64,7 @@ def ours(tmp_path: Path) -> Authority:
 def balancer(folder: Path, certificate: str, key: str) -> Any:
     text = f"loadBalancerConfig:\n  certificate: {certificate}\n  privateKeyFile: {key}\n"
     (folder / LOAD_BALANCER_FILE).write_text(text)
-    return load_balancer(folder, environ={})
+    return load_standalone_balancer(folder, environ={})
 
 
 def complaints(folder: Path, certificate: str, key: str) -> list[str]:
@@ -373,7 +373,7 @@ def test__balancer_alone__services_without_authorities__use_the_balancer_s(tmp_p
         "loadBalancerConfig: {caCertificateFile: root.pem}\n"
         f"agents: [{{agentType: Worker, ports: [1], useTLS: true, clientCertificate: {both}}}]\n"
     )
-    (worker,) = load_balancer(tmp_path, environ={}).spec.static_agents
+    (worker,) = load_standalone_balancer(tmp_path, environ={}).spec.static_agents
     assert worker.tls == ClientTls(ca_certificate_file=ours.root_file, client_certificate=both)
 
 
@@ -383,5 +383,7 @@ def test__mutual_tls__with_public_authorities__is_a_warning(tmp_path: Path, ours
     told = []
     for end in ("}\n", ", caCertificateFile: root.pem}\n"):
         (tmp_path / LOAD_BALANCER_FILE).write_text(text + end)
-        told.append([line for line in load_balancer(tmp_path, environ={}).warnings if "any public CA" in line])
+        told.append(
+            [line for line in load_standalone_balancer(tmp_path, environ={}).warnings if "any public CA" in line]
+        )
     assert [len(lines) for lines in told] == [1, 0]

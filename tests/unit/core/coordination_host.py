@@ -11,36 +11,36 @@ from typing import TYPE_CHECKING, Any, assert_never
 from support.simulated_etcd import NO_ANSWER, Call, SimEtcdStore
 
 from quaestor_actors.core.hosts import coordination
-from quaestor_actors.core.hosts.coordination import Effect, Event, KillSlots
+from quaestor_actors.core.hosts.coordination import Effect, Event, KillFloatingMembers
 from quaestor_actors.core.hosts.grants import (
-    Grant,
+    FloatingMemberGrant,
     HostLeaving,
     LeaseTerm,
-    RunningSlotsChanged,
+    OneOffStepNeeds,
+    RunningMembersChanged,
     StepAnswer,
-    StepNeeds,
-    StepOutcome,
-    StepRequest,
-    StepResult,
+    StepRunOutcome,
+    StepRunRequest,
+    StepRunResult,
 )
 from quaestor_actors.core.spec import Slot
 from quaestor_actors.core.store import LeaseNotFoundError, StoreError, WatchBatch
 from quaestor_actors.core.store_requests import (
-    ChangeFailed,
     ChangeStore,
-    CheckKeys,
     ClockAdvanced,
-    FollowingFailed,
     GrantLease,
     KeepLeaseAlive,
     KeyChangesReceived,
-    KeysChecked,
     KeysListed,
-    LeaseFailed,
+    KeysListedForCheck,
+    LeaseConfirmed,
     LeaseGone,
-    LeaseHeld,
+    LeaseRequestFailed,
     ListAllKeys,
+    ListKeysForCheck,
+    ListOrWatchFailed,
     RevokeLease,
+    TransactionFailed,
     WatchKeys,
 )
 
@@ -81,7 +81,7 @@ class Process:
     has_ended: bool = False
     digest: str = ""
     """Of a run of the one-off step."""
-    outcome: StepOutcome = StepOutcome.FAILED
+    outcome: StepRunOutcome = StepRunOutcome.FAILED
 
 
 @dataclass(slots=True, eq=False)
@@ -114,7 +114,10 @@ class Machine:
         self.allowed: dict[Slot, int] = {}
         self.processes: dict[Slot, Process] = {}
         self.applied_grant, self.told_at = 0, 0.0
-        self.steps, self.answer = StepNeeds(), StepAnswer(request_number=0, outcome=StepOutcome.RUNNING, host="")
+        self.steps, self.answer = (
+            OneOffStepNeeds(),
+            StepAnswer(request_number=0, outcome=StepRunOutcome.RUNNING, host=""),
+        )
         self._start_actor(term=None, granted={})
 
     def halt(self) -> None:
@@ -170,7 +173,7 @@ class Machine:
         self.wake_number = 0
         patience_s = min(WRITE_S, self.world.rules[self.name].ttl_s / 5)
         self.etcd = SimEtcdStore(keep_alive_timeout_s=patience_s, on_close=self.break_watch)
-        self.state = coordination.create_state(now=self.clock(), term=term, granted_tokens=granted)
+        self.state = coordination.create_coordination_state(now=self.clock(), term=term, granted_tokens=granted)
         self.on(HostLeaving() if self.is_leaving else ClockAdvanced())
         self._report()
 
@@ -181,7 +184,7 @@ class Machine:
         self.has_actor, self.lives_until = False, self.world.now + LIFE_S
         self.ids[2] += 1
         self.tail = None
-        term, granted = (self.state.term, dict(self.state.granted_tokens)) if keeps_file else (None, {})
+        term, granted = (self.state.lease_term, dict(self.state.token_by_granted_member)) if keeps_file else (None, {})
         if with_tree:
             # New agents adopt the live processes, and know of no grant.
             self.ids[1] += 1
@@ -209,14 +212,14 @@ class Machine:
         if dies_after is not None:
             self.lose_actor(keeps_file=True)
             return
-        if answers := coordination.answer_steps(self.state, rules):
+        if answers := coordination.answer_one_off_step_requests(self.state, rules):
             self._tell(partial(self._take_answer, answers[STEP]), dies_with=TREE)
         if executing and not coordination.may_run_claimed_members(self.state, now, rules):
             self._end_all_soon(executing)
         self.wake_number += 1
         wake_at = coordination.find_next_deadline(self.state, now, rules)
         assert wake_at is None or wake_at > now
-        has_left = self.is_leaving and self.state.term is None
+        has_left = self.is_leaving and self.state.lease_term is None
         assert has_left or wake_at is not None or self.under_way, "nothing will ever happen"
         if wake_at is not None:
             wake = partial(self._wake, self.wake_number)
@@ -239,26 +242,26 @@ class Machine:
         world = self.world
         match effect:
             case GrantLease(ttl_s=ttl_s):
-                self._ask(partial(world.grant, self, ttl_s), LeaseFailed(reason="no answer"), WRITE_S)
+                self._ask(partial(world.grant, self, ttl_s), LeaseRequestFailed(reason="no answer"), WRITE_S)
             case KeepLeaseAlive(lease=lease):
                 self._keep_alive(lease, self.etcd.keep_alive(lease), None)
             case RevokeLease(lease=lease):
                 self._ask(partial(world.revoke, self, lease), None, WRITE_S)
-            case ListAllKeys(number=number) | CheckKeys(number=number):
+            case ListAllKeys(number=number) | ListKeysForCheck(number=number):
                 self.tail = None if isinstance(effect, ListAllKeys) else self.tail
-                answer = KeysListed if isinstance(effect, ListAllKeys) else KeysChecked
-                failed = FollowingFailed(number=number, reason="no answer")
+                answer = KeysListed if isinstance(effect, ListAllKeys) else KeysListedForCheck
+                failed = ListOrWatchFailed(number=number, reason="no answer")
                 self._ask(partial(world.listed, answer, number), failed, RPC_S)
             case WatchKeys(number=number):
                 self.tail = None
-                failed = FollowingFailed(number=number, reason="no answer")
+                failed = ListOrWatchFailed(number=number, reason="no answer")
                 self._ask(partial(world.watched, effect), failed, RPC_S, tail=Tail(number, effect.from_revision))
             case ChangeStore():
                 transact = partial(world.transact, self, effect, self.state.follower.revision, world.rules[self.name])
-                self._ask(transact, ChangeFailed(number=effect.number, reason="no answer"), WRITE_S)
-            case Grant():
+                self._ask(transact, TransactionFailed(number=effect.number, reason="no answer"), WRITE_S)
+            case FloatingMemberGrant():
                 self._tell(partial(self._apply_grant, effect), dies_with=TREE)
-            case KillSlots(slots=slots):
+            case KillFloatingMembers(slots=slots):
                 for process in [each for slot, each in self.processes.items() if slot in slots]:
                     self.after(world.random.uniform(0, KILL_S), partial(self._end, process), dies_with=MACHINE)
             case _:
@@ -269,11 +272,11 @@ class Machine:
         try:
             call = keeping.throw(answer) if isinstance(answer, Exception) else keeping.send(answer)
         except StopIteration as done:
-            self.on(LeaseHeld(lease=lease, ttl_s=done.value))
+            self.on(LeaseConfirmed(lease=lease, ttl_s=done.value))
         except LeaseNotFoundError:
             self.on(LeaseGone(lease=lease))
         except StoreError as error:
-            self.on(LeaseFailed(reason=str(error)))
+            self.on(LeaseRequestFailed(reason=str(error)))
         else:
             self._call(call, partial(self._keep_alive, lease, keeping))
 
@@ -362,7 +365,7 @@ class Machine:
     def break_watch(self) -> None:
         """Lose the connection, which the host notices some time later."""
         if self.tail is not None:
-            failed = FollowingFailed(number=self.tail.number, reason="broken")
+            failed = ListOrWatchFailed(number=self.tail.number, reason="broken")
             self.tail = None
             self.after(self.world.random.uniform(0, RPC_S), partial(self.on, failed), dies_with=ACTOR)
 
@@ -378,15 +381,15 @@ class Machine:
         self.after(self.told_at - self.world.now, do, dies_with=dies_with)
 
     def _report(self) -> None:
-        event = RunningSlotsChanged(
-            running_slots=frozenset(self.processes), applied_grant=self.applied_grant, steps=self.steps
+        event = RunningMembersChanged(
+            running_members=frozenset(self.processes), applied_grant=self.applied_grant, steps=self.steps
         )
         self._tell(partial(self.on, event), dies_with=ACTOR)
 
-    def _apply_grant(self, grant: Grant) -> None:
-        self.applied_grant, self.allowed = grant.number, dict(grant.tokens_by_slot)
-        if STEP in self.steps.slots and (token := self.allowed.pop(STEP, None)) is not None:
-            self._run_step(token, grant.digests.get(token))
+    def _apply_grant(self, grant: FloatingMemberGrant) -> None:
+        self.applied_grant, self.allowed = grant.number, dict(grant.token_by_member)
+        if STEP in self.steps.configured_steps and (token := self.allowed.pop(STEP, None)) is not None:
+            self._run_step(token, grant.step_digest_by_token.get(token))
         for slot, process in self.processes.items():
             if self.allowed.get(slot) != process.token and not process.is_stopping and not process.digest:
                 process.is_stopping = True
@@ -418,17 +421,17 @@ class Machine:
 
     def need(self, digest: str, *, previous: str = "", is_forced: bool = False) -> None:
         """Wait for a run of the step; `answer` gets the result."""
-        request = StepRequest(
-            number=self.answer.request_number + 1, digest=digest, previous_digest=previous, is_forced=is_forced
+        request = StepRunRequest(
+            number=self.answer.request_number + 1, digest=digest, previous_digest=previous, is_rerun_forced=is_forced
         )
-        self.answer = StepAnswer(request_number=request.number, outcome=StepOutcome.RUNNING, host="")
-        self.steps = replace(self.steps, slots=frozenset({STEP}), requests={STEP: request})
+        self.answer = StepAnswer(request_number=request.number, outcome=StepRunOutcome.RUNNING, host="")
+        self.steps = replace(self.steps, configured_steps=frozenset({STEP}), requests={STEP: request})
         self._report()
 
     def _take_answer(self, answer: StepAnswer) -> None:
         if self.steps.requests and answer.request_number == self.answer.request_number:
             self.answer = answer
-            if answer.outcome is not StepOutcome.RUNNING:
+            if answer.outcome is not StepRunOutcome.RUNNING:
                 self.steps = replace(self.steps, requests={})
                 self._report()
 
@@ -437,7 +440,7 @@ class Machine:
         if STEP in self.processes or (result is not None and result.token == token):
             return
         if request is None or request.digest != digest:
-            self.steps = replace(self.steps, results={STEP: StepResult(token=token, outcome=StepOutcome.STOPPED)})
+            self.steps = replace(self.steps, results={STEP: StepRunResult(token=token, outcome=StepRunOutcome.STOPPED)})
             return
         process = self.processes[STEP] = Process(STEP, token, ready_at=self.world.now, digest=digest)
         self.steps = replace(self.steps, requests={})
@@ -447,11 +450,11 @@ class Machine:
 
     def _finish_step(self, process: Process) -> None:
         if not process.has_ended and not process.digest.startswith("bad"):
-            process.outcome = StepOutcome.SUCCEEDED
+            process.outcome = StepRunOutcome.SUCCEEDED
         self._end(process)
 
     def _note_result(self, process: Process) -> None:
-        error = "" if process.outcome is StepOutcome.SUCCEEDED else f"{process.digest} has failed"
-        result = StepResult(token=process.token, outcome=process.outcome, error=error)
+        error = "" if process.outcome is StepRunOutcome.SUCCEEDED else f"{process.digest} has failed"
+        result = StepRunResult(token=process.token, outcome=process.outcome, error=error)
         self.steps = replace(self.steps, results={STEP: result})
         self.answer = replace(self.answer, outcome=process.outcome, host=self.name, error=error)

@@ -24,14 +24,14 @@ from quaestor_actors.core.hosts.coordination import CoordinationRules, Event
 from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.core.store import NO_LEASE, Condition, Deleted, HasLease, KeyValue, Listing, Put, WatchBatch
 from quaestor_actors.core.store_requests import (
-    ChangeFailed,
     ChangeStore,
-    FollowingFailed,
     KeyChangesReceived,
-    KeysChecked,
     KeysListed,
-    LeaseHeld,
-    StoreChanged,
+    KeysListedForCheck,
+    LeaseConfirmed,
+    ListOrWatchFailed,
+    TransactionFailed,
+    TransactionFinished,
     WatchKeys,
 )
 
@@ -216,7 +216,7 @@ class World:
     def grant(self, machine: Machine, ttl_s: float) -> Event:
         lease = self.store.grant(ttl_s)
         machine.leases.add(lease)
-        return LeaseHeld(lease=lease, ttl_s=ttl_s)
+        return LeaseConfirmed(lease=lease, ttl_s=ttl_s)
 
     def hang_leader(self, server: str) -> None:
         """Let the disk of a server hang while it is the leader, so that the others replace it."""
@@ -239,13 +239,13 @@ class World:
         assert not executing & self.store.under(lease), "a claim is released of what executes"
         self.store.revoke(lease)
 
-    def listed(self, answer: type[KeysListed | KeysChecked], number: int) -> Event:
+    def listed(self, answer: type[KeysListed | KeysListedForCheck], number: int) -> Event:
         entries = tuple(self.store.entries[key] for key in sorted(self.store.entries) if _is_ours(key))
         return answer(number=number, listing=Listing(revision=self.store.revision, entries=entries))
 
     def watched(self, watch: WatchKeys) -> Event:
         if watch.from_revision < self.store.oldest:
-            return FollowingFailed(number=watch.number, reason="compacted")
+            return ListOrWatchFailed(number=watch.number, reason="compacted")
         return KeyChangesReceived(number=watch.number, batch=WatchBatch(revision=self.store.revision))
 
     def spread(self) -> None:
@@ -264,10 +264,10 @@ class World:
         before, past = dict(self.store.entries), self.store.past.get(seen, {})
         succeeded = self.store.transact(change)
         if succeeded is None:
-            return ChangeFailed(number=change.number, reason="the lease is gone")
+            return TransactionFailed(number=change.number, reason="the lease is gone")
         if succeeded:
             self._check_change(machine, change, before, past, rules)
-        return StoreChanged(number=change.number, has_succeeded=succeeded, revision=self.store.revision)
+        return TransactionFinished(number=change.number, has_succeeded=succeeded, revision=self.store.revision)
 
     def wipe(self) -> None:
         """Lose all data.
@@ -329,12 +329,14 @@ class World:
         assert served.keys() == {slot for agent in floating for slot in agent.slots}, "a copy is not served"
         assert all(len(hosts) == 1 and hosts[0] in present for hosts in served.values())
         assert sum(len(machine.executing()) for machine in self.machines.values()) == len(served)
-        leases = {name: machine.state.term.lease for name, machine in present.items() if machine.state.term}
+        leases = {name: machine.state.lease_term.lease for name, machine in present.items() if machine.state.lease_term}
         here = {cluster_keys.build_host_key(CLUSTER, name): (name, lease) for name, lease in leases.items()}
         claims = {
             cluster_keys.build_claim_key(CLUSTER, slot): (hosts[0], leases[hosts[0]]) for slot, hosts in served.items()
         }
-        places = {cluster_keys.build_slot_key(CLUSTER, slot): (hosts[0], NO_LEASE) for slot, hosts in served.items()}
+        places = {
+            cluster_keys.build_placement_key(CLUSTER, slot): (hosts[0], NO_LEASE) for slot, hosts in served.items()
+        }
         found = {key: (each.value, each.lease) for key, each in self.store.entries.items() if _is_ours(key)}
         found.pop(cluster_keys.build_agreement_key(CLUSTER), None)
         for slot in served:
@@ -362,8 +364,8 @@ class World:
             if (claimed := cluster_keys.parse_claim_key(CLUSTER, each.key)) and not isinstance(each, Put):
                 assert claimed not in here, "a claim is released of what executes"
             assert isinstance(each, Put) or each.key not in records, "the record of a job that is wanted is deleted"
-            slot = cluster_keys.parse_slot_key(CLUSTER, each.key)
-            if slot is None or (slot == STEP and STEP in machine.steps.slots and isinstance(each, Put)):
+            slot = cluster_keys.parse_placement_key(CLUSTER, each.key)
+            if slot is None or (slot == STEP and STEP in machine.steps.configured_steps and isinstance(each, Put)):
                 continue
             coordinator = before.get(cluster_keys.build_coordinator_key(CLUSTER))
             assert coordinator is not None, "a place is written without a coordinator"
@@ -386,14 +388,16 @@ class World:
             self._check_spread(slot, host, past, rules)
         if was is not None:
             self.moves += 1
-            is_right = was.value in declared and slot in declared[was.value].slots
+            is_right = was.value in declared and slot in declared[was.value].floating_members
             assert not is_right or cluster_keys.build_host_key(CLUSTER, was.value) not in past, "what is right is moved"
-            assert host not in declared or slot in declared[host].slots, "a copy is moved to a host that lacks it"
+            assert host not in declared or slot in declared[host].floating_members, (
+                "a copy is moved to a host that lacks it"
+            )
 
     def _is_wanted(self, slot: Slot, past: Mapping[str, KeyValue]) -> bool:
         """Return whether a member is protected, or all hosts have it."""
         declared = _read_agreement(past).declarations.values()
-        return slot in self.protected or all(slot in each.slots for each in declared)
+        return slot in self.protected or all(slot in each.floating_members for each in declared)
 
     def _check_spread(self, slot: Slot, host: str, past: Mapping[str, KeyValue], rules: CoordinationRules) -> None:
         places = [each.value for key, each in self.store.entries.items() if _agent_of(key) == slot.agent]
@@ -408,7 +412,7 @@ def _read_agreement(entries: Mapping[str, KeyValue]) -> Agreement:
 
 
 def _agent_of(key: str) -> str | None:
-    slot = cluster_keys.parse_slot_key(CLUSTER, key)
+    slot = cluster_keys.parse_placement_key(CLUSTER, key)
     return None if slot is None else slot.agent
 
 

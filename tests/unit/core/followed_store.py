@@ -11,18 +11,18 @@ from typing import Any
 from unittest.mock import patch
 
 from quaestor_actors.adapters.etcd.memory import MemoryStore
-from quaestor_actors.adapters.etcd.store_thread import RequestPerformer
-from quaestor_actors.cluster.state_copy import StateCopy
+from quaestor_actors.adapters.etcd.store_thread import StoreRequestExecutor
+from quaestor_actors.cluster.state_copy import LocalStateCopy
 from quaestor_actors.core.hosts import cluster_keys, coordination
 from quaestor_actors.core.peers import keys, session
-from quaestor_actors.core.peers.session_state import PeersSession, SessionRules
+from quaestor_actors.core.peers.session_state import PeersSession, SessionSettings
 from quaestor_actors.core.registry import location_key, registrar
-from quaestor_actors.core.registry.registrar_state import OwnRegistrationsComplete, RegistrarRules
+from quaestor_actors.core.registry.registrar_state import OwnRegistrationsComplete, RegistrarSettings
 from quaestor_actors.core.store import Listing, StoreError, StoreUnavailableError, WatchBatch
 from quaestor_actors.core.store_requests import ClockAdvanced, StoreRequest
 from quaestor_actors.peers import states
 from quaestor_actors.peers.own_etcd import OWN_ETCD_SPEC
-from quaestor_actors.peers.stores import ChosenStore
+from quaestor_actors.peers.stores import ChosenEtcd
 
 VALUES = ("{}", "[]")
 """Those that tests write. Followers write other keys, too."""
@@ -161,7 +161,7 @@ class Machine(Subject):
 
     async def _run(self) -> None:
         store: Any = self.store
-        performer = RequestPerformer([store], prefix=self.prefix, owner=None, on_event=self.events.put_nowait)
+        performer = StoreRequestExecutor([store], prefix=self.prefix, owner=None, on_event=self.events.put_nowait)
         deadline = None
         while True:
             try:
@@ -172,12 +172,12 @@ class Machine(Subject):
             self.state, effects = type(self).decide(self.state, event, now(), self.rules)
             for effect in effects:
                 if isinstance(effect, StoreRequest):
-                    performer.begin(self, effect)
+                    performer.start_request(self, effect)
             deadline = self.deadline()
 
 
 class Registry(Machine):
-    prefix, decide, rules = location_key.PREFIX, registrar.decide, RegistrarRules()
+    prefix, decide, rules = location_key.PREFIX, registrar.decide, RegistrarSettings()
 
     def __init__(self, store: FaultyStore) -> None:
         super().__init__(store, registrar.create_registrar(now=now()))
@@ -198,7 +198,7 @@ class Coordinator(Machine):
     rules = coordination.CoordinationRules(cluster="demo", host="a1", hosts=("a1",))
 
     def __init__(self, store: FaultyStore) -> None:
-        super().__init__(store, coordination.create_state(now=now()))
+        super().__init__(store, coordination.create_coordination_state(now=now()))
 
     def deadline(self) -> float | None:
         return coordination.find_next_deadline(self.state, now(), self.rules)
@@ -208,7 +208,7 @@ class Coordinator(Machine):
 
 
 class Groups(Machine):
-    prefix, decide, rules = keys.PREFIX, session.decide, SessionRules(boot="b")
+    prefix, decide, rules = keys.PREFIX, session.decide, SessionSettings(boot="b")
 
     def __init__(self, store: FaultyStore) -> None:
         super().__init__(store, session.create_session(now=now()))
@@ -231,7 +231,7 @@ class Member:
 
     def __init__(self, number: int) -> None:
         self.number = number
-        self.copy = StateCopy("stock", unsafe=True)
+        self.copy = LocalStateCopy("stock", unsafe=True)
 
     async def wait_until_writable(self) -> None:
         pass
@@ -249,8 +249,8 @@ class SharedState(Subject):
     def __init__(self, store: FaultyStore) -> None:
         super().__init__(store)
         with patch.object(states, "EtcdStore", lambda *_, **__: store):
-            self._daemon = states.SharedStates(
-                ChosenStore(OWN_ETCD_SPEC, is_own=True), self, get_session=PeersSession, get_last_error=lambda: ""
+            self._daemon = states.SharedStateServer(
+                ChosenEtcd(OWN_ETCD_SPEC, is_own=True), self, get_session=PeersSession, get_last_error=lambda: ""
             )
         self.members: list[Member] = []
         self.join()
@@ -258,7 +258,7 @@ class SharedState(Subject):
     def join(self) -> None:
         member: Any = Member(len(self.members))
         self.members.append(member)
-        self._daemon.follow(member, "shop", {**member.copy.fields, "id": 1})
+        self._daemon.subscribe(member, "shop", {**member.copy.fields, "id": 1})
 
     def known(self) -> dict[str, int]:
         first, *others = (each.copy.snapshot_entries() for each in self.members)

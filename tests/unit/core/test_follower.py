@@ -11,11 +11,11 @@ from unit.core.followed_store import VALUES, Coordinator, FaultyStore, Groups, R
 
 from quaestor_actors.adapters.etcd.memory import MemoryStore
 from quaestor_actors.core import follower
-from quaestor_actors.core.follower import MAX_RETRY_S, MAX_WATCH_LAG_S, REFUSED_RETRY_S
+from quaestor_actors.core.follower import MAX_ETCD_RETRY_DELAY_S, MAX_WATCH_LAG_S, RETRY_DELAY_AFTER_REFUSAL_S
 from quaestor_actors.core.store import StoreDeniedError
 
 Story = Callable[[Subject, FaultyStore], Awaitable[None]]
-BACK_S = 2 * MAX_RETRY_S + MAX_WATCH_LAG_S
+BACK_S = 2 * MAX_ETCD_RETRY_DELAY_S + MAX_WATCH_LAG_S
 """A copy is right so long after etcd answers again."""
 CHECK_S = 10.0
 
@@ -23,7 +23,7 @@ CHECK_S = 10.0
 @pytest.fixture(autouse=True)
 def _check_often(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each simulated second costs the renewal of a lease."""
-    monkeypatch.setattr(follower, "MIN_CHECK_INTERVAL_S", CHECK_S)
+    monkeypatch.setattr(follower, "MIN_CONSISTENCY_CHECK_INTERVAL_S", CHECK_S)
 
 
 async def is_right(subject: Subject) -> bool:
@@ -84,7 +84,7 @@ async def watch_loses_a_deletion_and_breaks(subject: Subject, store: FaultyStore
     await asyncio.sleep(0.01)
     await cut_off(subject, store)
     store.errors.clear()
-    await asyncio.sleep(MAX_RETRY_S)
+    await asyncio.sleep(MAX_ETCD_RETRY_DELAY_S)
     assert await is_right(subject) or subject.trouble()
     await asyncio.sleep(BACK_S)
 
@@ -94,7 +94,7 @@ async def etcd_compacts_during_an_outage(subject: Subject, store: FaultyStore) -
     await store.data.delete(subject.key(1))
     store.data.compact(await store.data.put(subject.key(3), "{}"))
     store.errors.clear()
-    await asyncio.sleep(MAX_RETRY_S)
+    await asyncio.sleep(MAX_ETCD_RETRY_DELAY_S)
 
 
 async def etcd_returns_with_lower_revisions(subject: Subject, store: FaultyStore) -> None:
@@ -102,7 +102,7 @@ async def etcd_returns_with_lower_revisions(subject: Subject, store: FaultyStore
     store.data = MemoryStore(clock=now)
     await store.data.put(subject.key(3), "{}")
     store.errors.clear()
-    await asyncio.sleep(MAX_RETRY_S)
+    await asyncio.sleep(MAX_ETCD_RETRY_DELAY_S)
     assert await is_right(subject)
     await asyncio.sleep(BACK_S)
 
@@ -126,22 +126,22 @@ async def etcd_refuses_everything(subject: Subject, store: FaultyStore) -> None:
     store.calls.clear()
     store.cut(StoreDeniedError("permission denied"))
     await store.data.delete(subject.key(1))
-    await asyncio.sleep(4 * REFUSED_RETRY_S - 0.1)
+    await asyncio.sleep(4 * RETRY_DELAY_AFTER_REFUSAL_S - 0.1)
     assert subject.trouble() == "permission denied"
     assert 0 < max(store.calls.values()) <= 4
     store.errors.clear()
-    await asyncio.sleep(2 * REFUSED_RETRY_S)
+    await asyncio.sleep(2 * RETRY_DELAY_AFTER_REFUSAL_S)
 
 
 async def etcd_refuses_only_watches(subject: Subject, store: FaultyStore) -> None:
     store.calls.clear()
     store.cut(StoreDeniedError("permission denied"), only="watch")
-    for _ in range(int(4 * REFUSED_RETRY_S)):
+    for _ in range(int(4 * RETRY_DELAY_AFTER_REFUSAL_S)):
         await asyncio.sleep(0.99)
         assert subject.trouble() == "permission denied"
     assert store.calls["watch"] == 3
     store.errors.clear()
-    await asyncio.sleep(REFUSED_RETRY_S)
+    await asyncio.sleep(RETRY_DELAY_AFTER_REFUSAL_S)
 
 
 async def etcd_is_away_for_long(subject: Subject, store: FaultyStore) -> None:
@@ -149,7 +149,7 @@ async def etcd_is_away_for_long(subject: Subject, store: FaultyStore) -> None:
     await asyncio.sleep(5.0)
     store.calls.clear()
     await asyncio.sleep(10.0)
-    assert max(store.calls.values()) == pytest.approx(10.0 / MAX_RETRY_S, abs=1)
+    assert max(store.calls.values()) == pytest.approx(10.0 / MAX_ETCD_RETRY_DELAY_S, abs=1)
     store.errors.clear()
     await asyncio.sleep(BACK_S)
 
@@ -214,11 +214,11 @@ def test__members_with_the_same_copy__share_one_watch_and_get_no_value_twice_aft
             subject.join()
             await asyncio.sleep(0.01)
         assert store.watches == 1
-        parts = [each.copy.received_parts for each in subject.members]
+        parts = [each.copy.received_chunk_count for each in subject.members]
         await cut_off(subject, store)
         store.errors.clear()
         await asyncio.sleep(BACK_S)
-        assert [each.copy.received_parts for each in subject.members] == parts
+        assert [each.copy.received_chunk_count for each in subject.members] == parts
         await watch_loses_a_deletion(subject, store)
         assert store.watches == 1
 

@@ -146,11 +146,11 @@ class RestartMachine(RuleBasedStateMachine):
         self.now = 100.0
         self.failing = 0
         self.predicted = Prediction(rules)
-        self.group = group.create_group(WANTED)
+        self.group = group.create_agent_state(WANTED)
         self.feed(StartAll())
 
     def feed(self, *events: Event) -> None:
-        self.group, effects = group.decide_group(self.group, events, self.now, self.rules, 0.5)
+        self.group, effects = group.apply_agent_events(self.group, events, self.now, self.rules, 0.5)
         self.answer(effects)
 
     def answer(self, effects: Iterable[Effect]) -> None:
@@ -201,7 +201,7 @@ class RestartMachine(RuleBasedStateMachine):
     def processes_end_while_their_supervisor_is_replaced(self, names: list[str]) -> None:
         living = [name for name in self.up(NAMES) if name not in names]
         self.predicted.fail(self.up(names), self.now)
-        self.group, effects = group.resume_group(self.group, living, self.now, self.rules, 0.5)
+        self.group, effects = group.resume_agent_state(self.group, living, self.now, self.rules, 0.5)
         self.answer(effects)
         self.feed(MembersReconfigured(configured_fingerprints=WANTED), StartAll(is_fresh_launch=False))
 

@@ -18,7 +18,7 @@ from unit.importing.imports import refusal, translated, write
 
 from quaestor_actors.cli.commands.importing import SOURCE_TOOLS
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
-from quaestor_actors.importing.source import MAX_FILE_BYTES
+from quaestor_actors.importing.source import MAX_IMPORTED_FILE_BYTES
 
 SAMPLES = {
     "supervisord": "; gr\u00fcn\n[program:web]\ncommand=sleep 9\n",
@@ -92,7 +92,7 @@ def test_the_file_is_private_if_a_source_or_any_directory_above_it_is(private: s
         ({"Procfile": "<<<<<<< HEAD\nweb: a"}, "Procfile:1: a mark of an unfinished merge"),
         ({"Procfile": "\x1b[32mweb: a"}, "Procfile:1: a colour code"),
         ({"a.service": ""}, "a.service: has no programs of systemd to import; a.service: not imported: the unit is"),
-        ({"Procfile": b"#" * (MAX_FILE_BYTES + 1)}, "Procfile: larger than 2 MiB"),
+        ({"Procfile": b"#" * (MAX_IMPORTED_FILE_BYTES + 1)}, "Procfile: larger than 2 MiB"),
     ],
     ids=range(8),
 )

@@ -8,8 +8,12 @@ from pathlib import Path
 import pytest
 from unit.importing.imports import refusal, translated
 
-from quaestor_actors.importing.references import NoCounterpartError
-from quaestor_actors.importing.schedules import from_calendar, from_cron, from_interval
+from quaestor_actors.importing.references import UntranslatableSettingError
+from quaestor_actors.importing.schedules import (
+    convert_cron_to_schedule,
+    convert_interval_to_schedule,
+    convert_on_calendar_to_schedule,
+)
 
 
 def test_a_service_with_its_drop_in() -> None:
@@ -111,16 +115,19 @@ def test_an_instance_is_named_like_a_file_and_has_limits() -> None:
     ],
 )
 def test_a_calendar_becomes_cron(calendar: str, schedule: str) -> None:
-    assert from_calendar(calendar) == (schedule, "")
+    assert convert_on_calendar_to_schedule(calendar) == (schedule, "")
 
 
 @pytest.mark.parametrize("calendar", ["Mon *-*-01..07 03:00", "*:*:30.5", "2030-01-01", "*-*~01", "often"])
 def test_a_calendar_that_cron_cannot_say_is_not_approximated(calendar: str) -> None:
-    with pytest.raises(NoCounterpartError):
-        from_calendar(calendar)
+    with pytest.raises(UntranslatableSettingError):
+        convert_on_calendar_to_schedule(calendar)
 
 
 def test_seconds_get_a_sixth_field():
-    assert (from_interval(15), from_cron("*/10 * * * * *")) == ("*/15 * * * * *", "*/10 * * * * *")
-    with pytest.raises(NoCounterpartError):
-        from_interval(45)
+    assert (convert_interval_to_schedule(15), convert_cron_to_schedule("*/10 * * * * *")) == (
+        "*/15 * * * * *",
+        "*/10 * * * * *",
+    )
+    with pytest.raises(UntranslatableSettingError):
+        convert_interval_to_schedule(45)

@@ -18,13 +18,13 @@ from support.profiles import examples
 
 from quaestor_actors.adapters.etcd.memory import MemoryStore
 from quaestor_actors.cluster.errors import ChangesLostError
-from quaestor_actors.cluster.state_copy import ChangeFeed, StateCopy, StateFeed
+from quaestor_actors.cluster.state_copy import BaseStateSubscription, LocalStateCopy, StateChangeFeed
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.session_state import PeersSession
 from quaestor_actors.core.store import Delete, Listing, Operation, Put, StoreUnavailableError, WatchBatch
 from quaestor_actors.peers import states
 from quaestor_actors.peers.own_etcd import OWN_ETCD_SPEC
-from quaestor_actors.peers.stores import ChosenStore
+from quaestor_actors.peers.stores import ChosenEtcd
 
 KEYS = ("apple", "pear", "plum", "fig", "lime")
 PREFIX = keys.build_state_prefix("shop", "stock")
@@ -34,7 +34,7 @@ Entry = tuple[str, str | None, int]
 class Member:
     """A connection of the daemon, and the member's side of it."""
 
-    def __init__(self, number: int, feed: StateFeed) -> None:
+    def __init__(self, number: int, feed: BaseStateSubscription) -> None:
         self.number = number
         self.feed = feed
         self._room = asyncio.Event()
@@ -73,8 +73,8 @@ class World:
         self.list_members: list[Member] = []
         self.tasks: set[asyncio.Task[None]] = set()
         with patch.object(states, "EtcdStore", lambda *_, **__: self):
-            store = ChosenStore(OWN_ETCD_SPEC, is_own=True)
-            self.daemon = states.SharedStates(store, self, get_session=PeersSession, get_last_error=lambda: "")
+            store = ChosenEtcd(OWN_ETCD_SPEC, is_own=True)
+            self.daemon = states.SharedStateServer(store, self, get_session=PeersSession, get_last_error=lambda: "")
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = asyncio.get_running_loop().create_task(coroutine)
@@ -135,9 +135,11 @@ class World:
     async def join(self) -> None:
         """Have a member follow the state, or its changes."""
         revision = (await self.store.range(PREFIX)).revision
-        feed = StateCopy("stock", unsafe=True) if self.random.random() < 0.5 else ChangeFeed("stock", revision)
+        feed = (
+            LocalStateCopy("stock", unsafe=True) if self.random.random() < 0.5 else StateChangeFeed("stock", revision)
+        )
         self.list_members.append(Member(len(self.list_members), feed))
-        self.daemon.follow(self.list_members[-1], "shop", {**feed.fields, "id": 1})
+        self.daemon.subscribe(self.list_members[-1], "shop", {**feed.fields, "id": 1})
 
     async def hang(self) -> None:
         if self.list_members:
@@ -166,15 +168,15 @@ class World:
         entries = (await self.store.range(PREFIX)).entries
         present = {entry.key.removeprefix(PREFIX): (entry.value, entry.mod_revision) for entry in entries}
         for member in self.list_members:
-            if isinstance(member.feed, StateCopy):
+            if isinstance(member.feed, LocalStateCopy):
                 assert (dict(member.feed.snapshot_entries()), member.feed.stale_reason) == (present, "")
-            elif isinstance(member.feed, ChangeFeed):
+            elif isinstance(member.feed, StateChangeFeed):
                 self.check(member.feed)
         for task in self.tasks:
             assert not task.done() or task.cancelled() or task.exception() is None
             task.cancel()
 
-    def check(self, log: ChangeFeed) -> None:
+    def check(self, log: StateChangeFeed) -> None:
         """Check that a log has each change once, up to one that etcd has forgotten."""
         since = log.fields["since"]
         expected = [(key, text) for key, text, revision in self.journal if revision > since]
@@ -184,20 +186,20 @@ class World:
 
 
 def test__state_whose_parts_are_sent_anew__has_nothing_of_the_first_ones() -> None:
-    copy = StateCopy("stock", unsafe=True)
+    copy = LocalStateCopy("stock", unsafe=True)
     deleted, present = ({"key": key, "value": "1", "revision": 2} for key in ("apple", "fig"))
-    copy.apply_part({"revision": 3, "entries": [deleted], "is_whole": True, "has_more": True})
-    copy.apply_part({"revision": 9, "entries": [present], "is_whole": True, "has_more": False})
+    copy.apply_chunk({"revision": 3, "entries": [deleted], "is_whole": True, "has_more": True})
+    copy.apply_chunk({"revision": 9, "entries": [present], "is_whole": True, "has_more": False})
     assert list(copy.snapshot_entries()) == ["fig"]
 
 
 def test__changes_that_begin_at_a_compaction__count_as_lost_because_etcd_may_drop_a_deletion_there() -> None:
     async def story() -> None:
         world = World(Random(0), 0.0)
-        member = Member(0, ChangeFeed("stock", await world.store.put(PREFIX + "fig", "1")))
+        member = Member(0, StateChangeFeed("stock", await world.store.put(PREFIX + "fig", "1")))
         await world.store.delete(PREFIX + "fig")
         await world.compact()
-        world.daemon.follow(member, "shop", {**member.feed.fields, "id": 1})
+        world.daemon.subscribe(member, "shop", {**member.feed.fields, "id": 1})
         await asyncio.sleep(1)
         with pytest.raises(ChangesLostError):
             member.feed.unwrap_answer()

@@ -17,7 +17,7 @@ from support import jumping_loop
 from support.profiles import examples
 
 from quaestor_actors.adapters.etcd.memory import MemoryStore
-from quaestor_actors.core.follower import GrantedLease, KeyFollower
+from quaestor_actors.core.follower import GrantedLease, KeyWatcherState
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.peer import PeerRecord
 from quaestor_actors.core.peers.session_state import LocalMember, PeersSession
@@ -34,7 +34,7 @@ from quaestor_actors.core.store import (
 )
 from quaestor_actors.peers import states
 from quaestor_actors.peers.own_etcd import OWN_ETCD_SPEC
-from quaestor_actors.peers.stores import ChosenStore
+from quaestor_actors.peers.stores import ChosenEtcd
 
 Answer = TypeVar("Answer")
 KEYS = ("apple", "pear")
@@ -85,7 +85,7 @@ class World:
     late_requests: list[Callable[[], Awaitable[Outcome]]] = field(default_factory=list)
     holds_next: bool = False
     """Whether the next transaction that etcd would take joins `late_requests`, unanswered. Then etcd is full."""
-    daemon: states.SharedStates = field(init=False)
+    daemon: states.SharedStateServer = field(init=False)
 
     # The store as the daemon reaches it
 
@@ -139,12 +139,12 @@ class World:
         lease = (await self.store.grant(1e9)).lease
         candidate = keys.build_candidate_key("shop", lease, "a")
         self.token = await self.store.put(candidate, "a", lease=lease)
-        self.session = PeersSession(follower=KeyFollower(lease=GrantedLease(number=lease, ends_at=1e9)))
+        self.session = PeersSession(follower=KeyWatcherState(lease=GrantedLease(number=lease, expires_at=1e9)))
 
     def start_daemon(self) -> None:
         with patch.object(states, "EtcdStore", lambda *_, **__: self):
-            self.daemon = states.SharedStates(
-                ChosenStore(OWN_ETCD_SPEC, is_own=self.random.random() < 0.5),
+            self.daemon = states.SharedStateServer(
+                ChosenEtcd(OWN_ETCD_SPEC, is_own=self.random.random() < 0.5),
                 loop=None,  # type: ignore[arg-type]
                 get_session=lambda: self.session,
                 get_last_error=lambda: "",
@@ -160,7 +160,7 @@ class World:
         lease = self.session.lease.number
         with suppress(StoreError):
             revision = await self.store.put(keys.build_daemon_key(lease), "", lease=lease)
-            self.session = PeersSession(follower=self.session.follower, daemon_revision=revision)
+            self.session = PeersSession(follower=self.session.follower, daemon_key_revision=revision)
         self.start_daemon()
 
     async def lose_lease(self) -> None:
@@ -193,7 +193,7 @@ class World:
                 write.outcome = await asyncio.shield(answer)
         except TimeoutError:
             # The member waits no longer.
-            self.daemon.forget(CONNECTION, write.number)
+            self.daemon.cancel_request(CONNECTION, write.number)
         except StoreError as error:
             # The daemon says this to the member.
             write.outcome = {"kind": "etcd", "reason": str(error)}

@@ -11,20 +11,24 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.records import runtime_directory
-from quaestor_actors.adapters.records.runtime_directory import LauncherLock, SystemRecord
+from quaestor_actors.adapters.records.runtime_directory import ActorSystemRecord, LauncherLock
 from quaestor_actors.daemon.launcher.runtime_files import RuntimeFiles
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.transport.running_clusters import find_cluster
 
-RECORD = SystemRecord(admin_port=1, root_address="127.0.0.1:1")
+RECORD = ActorSystemRecord(admin_port=1, root_address="127.0.0.1:1")
 
 
 def run_cluster(base: Path, name: str) -> Path:
     """Write the files of a running cluster; its actor system is this process."""
     directory = base / name
     directory.mkdir()
-    (directory / runtime_directory.ADMIN_PID_NAME).write_text(f"{os.getpid()} {read_start_ticks(os.getpid())}")
-    (directory / runtime_directory.SYSTEM_FILE_NAME).write_bytes(runtime_directory.serialize_system_record(RECORD))
+    (directory / runtime_directory.ACTOR_SYSTEM_PID_FILE_NAME).write_text(
+        f"{os.getpid()} {read_start_ticks(os.getpid())}"
+    )
+    (directory / runtime_directory.ACTOR_SYSTEM_FILE_NAME).write_bytes(
+        runtime_directory.serialize_system_record(RECORD)
+    )
     return directory
 
 
@@ -61,8 +65,8 @@ def test__record_that_cannot_be_written__is_written_as_soon_as_it_can(tmp_path: 
     files = RuntimeFiles(directory, messages.append, directories=(directory,), lock=lock)
     shutil.rmtree(directory)
     directory.write_text("in the way")
-    files.publish(RECORD)
-    files.publish(RECORD)
+    files.publish_system_record(RECORD)
+    files.publish_system_record(RECORD)
     assert len(messages) == 1
     assert "members are kept, but commands do not find this cluster" in messages[0]
     assert files.retry_at is not None

@@ -12,7 +12,7 @@ from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.spec import ClusterSpec, HostSpec
 from quaestor_actors.errors import OperationError
 from quaestor_actors.transport.host_endpoint import HostEndpoint, build_host_endpoint
-from quaestor_actors.transport.settings import LOOPBACK, Interface
+from quaestor_actors.transport.settings import LOOPBACK, NetworkInterface
 
 HOSTS = (
     HostSpec(name="a1", address="10.0.0.1"),
@@ -35,8 +35,8 @@ def test__only_host__listens_on_loopback_and_creates_its_own_cookie(
     tmp_path: Path, hosts: tuple[HostSpec, ...]
 ) -> None:
     endpoint = build_host_endpoint(spec("a1" if hosts else "", hosts=hosts))
-    assert endpoint == HostEndpoint(configured_as="a1" if hosts else "")
-    assert endpoint.interface == Interface(address=LOOPBACK, networks=())
+    assert endpoint == HostEndpoint(configured_name="a1" if hosts else "")
+    assert endpoint.interface == NetworkInterface(address=LOOPBACK, allowed_networks=())
     cookie = endpoint.obtain_cookie(tmp_path)
     assert endpoint.obtain_cookie(tmp_path) == cookie
     assert endpoint.choose_admin_port() > 0
@@ -44,10 +44,10 @@ def test__only_host__listens_on_loopback_and_creates_its_own_cookie(
 
 def test__one_of_several__listens_for_the_others_only() -> None:
     endpoint = build_host_endpoint(spec(allowed_networks=("10.1.0.0/16",)))
-    assert endpoint.peers == ("10.0.0.1:7071", "10.0.0.3:7071")
+    assert endpoint.peer_admin_addresses == ("10.0.0.1:7071", "10.0.0.3:7071")
     assert (endpoint.name, endpoint.choose_admin_port(), endpoint.interface.address) == ("a2", 7000, "10.0.0.2")
     expected = ("10.0.0.1", "10.0.0.2", "10.0.0.3", "10.1.0.0/16")
-    assert endpoint.interface.networks == tuple(ip_network(text) for text in expected)
+    assert endpoint.interface.allowed_networks == tuple(ip_network(text) for text in expected)
 
 
 def test__unknown_host_name__is_refused() -> None:

@@ -13,7 +13,7 @@ from testbed.processes import is_alive
 from testbed.waiting import wait_until
 
 from quaestor_actors.daemon.launcher.actor_tree import start_tree
-from quaestor_actors.daemon.launcher.admin_record import AdminRecord
+from quaestor_actors.daemon.launcher.admin_record import ActorSystemAdminPidRecord
 from quaestor_actors.errors import OperationError
 from quaestor_actors.transport import actor_system
 
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.filterwarnings("ignore:This process .* is multi-threade
 
 
 def test__actor_system_does_not_answer_in_time__is_ended(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    record = AdminRecord(tmp_path / "late")
+    record = ActorSystemAdminPidRecord(tmp_path / "late")
     started: list[psutil.Process] = []
 
     def start_system(_port: int, **_others: object) -> NoReturn:
@@ -31,7 +31,7 @@ def test__actor_system_does_not_answer_in_time__is_ended(tmp_path: Path, monkeyp
             signal.pause()
             os._exit(0)
         started.append(psutil.Process(pid))
-        wait_until(lambda: record.process is not None, what="the administrator to sign in")
+        wait_until(lambda: record.registered_admin is not None, what="the administrator to sign in")
         raise OperationError("it did not answer")
 
     monkeypatch.setattr(actor_system, "start_system", start_system)

@@ -92,7 +92,7 @@ def test__an_old_frame__is_rejected() -> None:
     clock = Clock()
     sender, receiver = pair(clock)
     frame = sender.seal(FrameKind.DATA, b"", ME)
-    clock.now += sealing.MAX_AGE_S + 1
+    clock.now += sealing.MAX_FRAME_AGE_S + 1
     with pytest.raises(RejectedFrameError):
         receiver.open(frame, ME)
 
@@ -119,10 +119,10 @@ def test__a_frame_from_the_future__is_rejected() -> None:
 def test__many_senders__are_forgotten_in_time_and_number() -> None:
     clock = Clock()
     receiver = Sealer(COOKIE, clock)
-    for _ in range(sealing.MAX_SENDERS + 10):
+    for _ in range(sealing.MAX_TRACKED_SENDERS + 10):
         receiver.open(Sealer(COOKIE, clock).seal(FrameKind.DATA, b"", ME), ME)
-    assert len(receiver._windows_by_sender) <= sealing.MAX_SENDERS
-    clock.now += sealing.MAX_AGE_S + 2
+    assert len(receiver._windows_by_sender) <= sealing.MAX_TRACKED_SENDERS
+    clock.now += sealing.MAX_FRAME_AGE_S + 2
     receiver.open(Sealer(COOKIE, clock).seal(FrameKind.DATA, b"", ME), ME)
     assert len(receiver._windows_by_sender) == 1
 
@@ -141,7 +141,7 @@ def test__a_sender__is_remembered_while_its_last_frame_is_fresh() -> None:
     for _ in range(2):
         frame = sender.seal(FrameKind.DATA, b"", ME)
         receiver.open(frame, ME)
-        clock.now += sealing.MAX_AGE_S - 1
+        clock.now += sealing.MAX_FRAME_AGE_S - 1
     # A new sender makes the receiver forget silent ones.
     receiver.open(Sealer(COOKIE, clock).seal(FrameKind.DATA, b"", ME), ME)
     assert receiver.open(frame, ME).is_duplicate
@@ -151,7 +151,7 @@ def test__an_old_message_with_the_awaited_tag__does_not_pass_as_an_answer() -> N
     clock = Clock()
     sender, receiver = pair(clock)
     frame = sender.seal(FrameKind.DATA, b"tag", ME)
-    clock.now += sealing.MAX_AGE_S + 1
+    clock.now += sealing.MAX_FRAME_AGE_S + 1
     with pytest.raises(LateFrameError):
         receiver.open(frame, ME, awaited_tag=b"tag")
 

@@ -227,7 +227,7 @@ def test__frame_of_an_unknown_kind__is_rejected() -> None:
 
 def test__first_frame_with_a_huge_counter__takes_little_memory() -> None:
     sender, receiver = Sealer(COOKIE), Sealer(COOKIE)
-    sender._counter = 2**50
+    sender._frame_counter = 2**50
     frames = [sender.seal(FrameKind.DATA, b"", b"me") for _ in range(3)]
     assert [receiver.open(frame, b"me").is_duplicate for frame in (frames[2], frames[0], frames[2])] == [
         False,

@@ -38,7 +38,7 @@ from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.hosts.finding import ActorAvailability, ActorProblem
 from quaestor_actors.core.job.record import JobRun
 from quaestor_actors.core.spec import ApplyChanges
-from quaestor_actors.core.wire_message import WireMessage, explain_version_mismatch, rebuild_message
+from quaestor_actors.core.wire_message import WireMessage, explain_protocol_mismatch, rebuild_message
 from quaestor_actors.transport import wire
 from quaestor_actors.transport.sealing import RejectedFrameError
 from quaestor_actors.transport.transport import _unpickle_message
@@ -299,14 +299,14 @@ def test__unreadable_message__is_refused_with_a_line(payload: bytes, why: str) -
     ],
 )
 def test__host_of_another_version(spoken: object, trouble: str) -> None:
-    assert explain_version_mismatch(spoken) == trouble
+    assert explain_protocol_mismatch(spoken) == trouble
 
 
 def test__host_with_only_older_versions__is_not_contacted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(wire_message, "OLDEST_PROTOCOL_VERSION", 2)
     monkeypatch.setattr(wire_message, "NEWEST_PROTOCOL_VERSION", 3)
     expected = "speaks version 1 of the messages between hosts, this one 2 to 3"
-    assert (explain_version_mismatch(None), explain_version_mismatch((1, 1)), explain_version_mismatch((1, 2))) == (
+    assert (explain_protocol_mismatch(None), explain_protocol_mismatch((1, 1)), explain_protocol_mismatch((1, 2))) == (
         expected,
         expected,
         "",

@@ -15,10 +15,10 @@ from thespian.actors import Actor, ActorAddress, ActorSystemConventionUpdate
 from unit.transport.tiny_system import COOKIE
 
 from quaestor_actors.adapters.machine.parent_process import adopt_orphans
-from quaestor_actors.core.hosts.membership import REFUSAL_CAPABILITY
+from quaestor_actors.core.hosts.membership import CONNECTION_REFUSED_CAPABILITY
 from quaestor_actors.transport import actor_system, settings
 from quaestor_actors.transport.actor_system import ActorSystemConnection, format_address
-from quaestor_actors.transport.settings import Interface
+from quaestor_actors.transport.settings import NetworkInterface
 
 
 class Listener(Actor):
@@ -34,7 +34,7 @@ class Listener(Actor):
             case ActorSystemConventionUpdate():
                 peer = format_address(message.remoteAdminAddress)
                 state = "there" if message.remoteAdded else "lost"
-                state = "refuses" if message.remoteCapabilities.get(REFUSAL_CAPABILITY) else state
+                state = "refuses" if message.remoteCapabilities.get(CONNECTION_REFUSED_CAPABILITY) else state
                 self.send(self.launcher, (state, peer, message.remoteCapabilities.get("Tiny", "")))
 
 
@@ -45,7 +45,7 @@ def run(directory: Path, address: str, port: int, peers: tuple[str, ...]) -> Non
         cookie=COOKIE,
         log_path=directory / "system.log",
         pid_path=directory / "admin.pid",
-        interface=Interface(address=address, networks=tuple(map(ip_network, accepted))),
+        interface=NetworkInterface(address=address, allowed_networks=tuple(map(ip_network, accepted))),
         outlives_launcher=False,
     )
     adopt_orphans()

@@ -31,7 +31,7 @@ def launch(directory: Path, port: int) -> None:
         cookie=COOKIE,
         log_path=directory / "system.log",
         pid_path=directory / "admin.pid",
-        interface=settings.Interface(networks=(ip_network(settings.LOOPBACK),)),
+        interface=settings.NetworkInterface(allowed_networks=(ip_network(settings.LOOPBACK),)),
     )
     system = actor_system.start_system(port)
     address = system.createActor(Parent)

@@ -38,7 +38,7 @@ class Server:
 
     def answer(self):
         self._answers.release()
-        wait_until(lambda: not bounded.has_late_calls())
+        wait_until(lambda: not bounded.has_hanging_calls())
 
 
 def test__call_in_time__returns_or_raises_as_without_a_limit(tmp_path):

@@ -16,7 +16,7 @@ from quaestor_actors.core.store import StoreDeniedError
 from quaestor_actors.errors import OperationError
 from quaestor_actors.transport.cookie import load_or_create_cookie
 from quaestor_actors.util import secret_file
-from quaestor_actors.util.certificate_times import read_validity
+from quaestor_actors.util.certificate_times import read_validity_period
 from quaestor_actors.util.secret_file import IrregularFileError, RefusedFileError, read_secret_file
 
 KINDS = ("PRIVATE", "COOKIE", "REPLACED_FILE", "ENV_FILE", "PASSWORD", "PASSWORD_IN_USE", "PRIVATE_KEY")
@@ -106,7 +106,7 @@ def test__what_is_no_regular_file__is_refused_at_once(tmp_path: Path, monkeypatc
     before = len(list(Path("/proc/self/fd").iterdir()))
     for name in ("fifo", "link", "socket", ".", "/dev/zero"):
         with pytest.raises(IrregularFileError):
-            read_secret_file(name, secret_file.UNCHECKED_RULES, max_bytes=1)
+            read_secret_file(name, secret_file.UNCHECKED_FILE_RULES, max_bytes=1)
     assert len(list(Path("/proc/self/fd").iterdir())) <= before
 
 
@@ -120,7 +120,7 @@ def test__fifo__blocks_no_user_of_a_secret(tmp_path: Path) -> None:
     ):
         with pytest.raises((OperationError, StoreDeniedError), match="is not a regular file"):
             use()
-    assert read_validity(str(fifo), str(fifo)) is None
+    assert read_validity_period(str(fifo), str(fifo)) is None
 
 
 def test__password_that_others_can_read__works_with_one_warning(file: Path, caplog: pytest.LogCaptureFixture) -> None:

@@ -28,10 +28,10 @@ def test__a_child__is_watched_signalled_and_left_to_be_reaped() -> None:
         assert not select.select([pidfd], [], [], 0)[0]
         system_calls.pidfd_send_signal(pidfd, signal.SIGUSR1)
         assert select.select([pidfd], [], [], 30)[0]
-        system_calls.require_child(pidfd)
+        system_calls.require_child_process(pidfd)
     assert child.returncode == -signal.SIGUSR1
     with pytest.raises(ChildProcessError):
-        system_calls.require_child(pidfd)
+        system_calls.require_child_process(pidfd)
     with pytest.raises(ProcessLookupError):
         system_calls.pidfd_send_signal(pidfd, signal.SIGUSR1)
     os.close(pidfd)

@@ -41,11 +41,11 @@ def observed(*members: MemberView) -> tuple[ObservedHost, ObservationRequest]:
     """Return a host, and the next request of a follower that knows all of it."""
     host = ObservedHost("one")
     host.update_tree(tree(*members))
-    return host, after(host.build_reply(FIRST))
+    return host, after(host.build_incremental_reply(FIRST))
 
 
 def test__request_before_the_first_tree__waits() -> None:
-    assert ObservedHost("one").build_reply(FIRST) is None
+    assert ObservedHost("one").build_incremental_reply(FIRST) is None
 
 
 def test__the_same_again__is_no_news() -> None:
@@ -54,24 +54,24 @@ def test__the_same_again__is_no_news() -> None:
     host.update_tree(tree(member(1), actors=(supervisor,)))
     host.update_members([member(1)], removed_names=["Worker/7"])
     host.update_host_facts(HostFacts())
-    assert host.build_reply(request) is None
+    assert host.build_incremental_reply(request) is None
 
 
 def test__reply__has_only_the_parts_that_have_changed() -> None:
     host, request = observed(member(1), member(2))
     host.update_members([member(2, pid=9)])
-    reply = host.build_reply(request)
+    reply = host.build_incremental_reply(request)
     assert reply == ObservationReply(request_id="", observer="one", number=request.number + 1, members=(member(2, 9),))
     measurement = HostMeasurement(at=1, members=(), loads=(), cpu_percent=None, memory_percent=1)
     host.update_measurement(measurement)
-    assert host.build_reply(after(reply)) == replace(
+    assert host.build_incremental_reply(after(reply)) == replace(
         reply, number=reply.number + 1, members=(), measurement=measurement
     )
 
 
 def test__follower_of_an_earlier_observer__gets_everything() -> None:
     host, request = observed(member(1))
-    assert host.build_reply(replace(request, observer="former")) == host.build_reply(FIRST)
+    assert host.build_incremental_reply(replace(request, observer="former")) == host.build_incremental_reply(FIRST)
 
 
 MEMBERS = st.lists(
@@ -94,6 +94,6 @@ def test__follower__ends_with_the_members_of_the_host(steps: list[tuple[str, lis
         elif step == "gone":
             host.update_members((), removed_names=named)
             expected = {name: each for name, each in expected.items() if name not in named}
-        elif (reply := host.build_reply(request)) is not None and step == "ask":
+        elif (reply := host.build_incremental_reply(request)) is not None and step == "ask":
             known, request = apply_reply_to_tree(known, reply), after(reply)
     assert {each.member: each for each in known.members} == expected

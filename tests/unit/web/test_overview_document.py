@@ -11,7 +11,7 @@ from testbed.cluster import ROOT
 
 from quaestor_actors.actors.messages.observer import HostFacts, HostMeasurement, LeaderView
 from quaestor_actors.actors.messages.view import AgentView, HostView, LoadView, MemberView, TreeView
-from quaestor_actors.core.access.limited_answers import AnswerFilter
+from quaestor_actors.core.access.limited_answers import TokenResponseFilter
 from quaestor_actors.web.overview import HostObservation, build_host_overview, build_overview, diff_overviews
 
 NOW = 1_800_000_000.0
@@ -116,7 +116,7 @@ def test__token_for_an_agent__sees_nothing_of_others() -> None:
     group = LeaderView(group="mail", members=("Mailer/1",), leader="Mailer/1", pid=2, since=NOW, why="")
     around = HostFacts(warnings=("Mailer has a fault",), groups=(group,))
     whole = overview(seen("a1", WORKER, FAILED, measurement=measured(1, 1), host_facts=around))
-    limited = AnswerFilter(["worker"], lambda: frozenset({"Worker", "Mailer"}))
+    limited = TokenResponseFilter(["worker"], lambda: frozenset({"Worker", "Mailer"}))
     found, emptied = limited.apply("overview", [whole, diff_overviews(whole, overview(seen("a1")))])
     assert emptied["members"] == {"Worker/1@a1": None}
     assert emptied["locations"] == dict.fromkeys(found["locations"])

@@ -20,7 +20,7 @@ from testbed import versioned_service
 from testbed.waiting import wait_until
 
 from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc
-from quaestor_actors.worker.server import FLUSH_DELAY_S
+from quaestor_actors.worker.server import RESPONSE_FLUSH_DELAY_S
 
 COLLECT = "/Test/Collect"
 NOT_SERVING = health_pb2.HealthCheckResponse.ServingStatus.NOT_SERVING
@@ -177,6 +177,6 @@ def test__sigterm__a_response_that_is_being_sent_arrives(collecting_worker: RunW
         assert answer.initial_metadata() is not None
         terminate_while_watched(worker)
         with pytest.raises(subprocess.TimeoutExpired):
-            worker.process.wait(2 * FLUSH_DELAY_S)
+            worker.process.wait(2 * RESPONSE_FLUSH_DELAY_S)
         assert len(next(answer)) == 32_000_000
         assert worker.process.wait(10) == 0

@@ -12,7 +12,7 @@ import pytest
 
 from quaestor_actors.errors import OperationError
 from quaestor_actors.worker import Machine, MachineUsage, ServiceLoad
-from quaestor_actors.worker.load import EPOCH_TICKS, TICKS_PER_SECOND, UNKNOWN_LOAD_RATE
+from quaestor_actors.worker.load import DOTNET_TICKS_PER_SECOND, UNIX_EPOCH_DOTNET_TICKS, UNKNOWN_LOAD_RATE
 
 
 def test__new_load__was_never_changed() -> None:
@@ -32,7 +32,7 @@ def test__request__counts_while_it_runs_also_when_it_fails() -> None:
     with pytest.raises(KeyError):
         fail()
     assert load.current_requests == 0
-    assert load.report().timestamp_ticks == EPOCH_TICKS + 10 * TICKS_PER_SECOND
+    assert load.report().timestamp_ticks == UNIX_EPOCH_DOTNET_TICKS + 10 * DOTNET_TICKS_PER_SECOND
 
 
 def test__end_without_start__is_an_error() -> None:
@@ -77,7 +77,7 @@ def test__ticks__are_those_of_the_last_change() -> None:
     load = ServiceLoad(clock=lambda: float(next(seconds)))
 
     def ticks() -> int:
-        return (load.report().timestamp_ticks - EPOCH_TICKS) // TICKS_PER_SECOND
+        return (load.report().timestamp_ticks - UNIX_EPOCH_DOTNET_TICKS) // DOTNET_TICKS_PER_SECOND
 
     load.known_load_rate = 0.5
     load.known_load_rate = 0.5
@@ -133,7 +133,7 @@ def test__measured_machine__is_reported_after_a_noticeable_change() -> None:
     def told() -> tuple[float, float, int]:
         report = load.report()
         stats = report.server_stats
-        ticks = max(0, (report.timestamp_ticks - EPOCH_TICKS) // TICKS_PER_SECOND)
+        ticks = max(0, (report.timestamp_ticks - UNIX_EPOCH_DOTNET_TICKS) // DOTNET_TICKS_PER_SECOND)
         return stats.server_utilization, stats.server_memory_usage_percent, ticks
 
     assert told() == (0.5, 40.0, 0)

@@ -16,7 +16,7 @@ from testbed.waiting import wait_until
 from quaestor_actors.rpc import orca_pb2
 from quaestor_actors.worker import CountRequests, ServiceLoad, aio, orca, throughput
 from quaestor_actors.worker import load as load_module
-from quaestor_actors.worker.aio.orca import watch_orca
+from quaestor_actors.worker.aio.orca import stream_orca_reports
 from quaestor_actors.worker.orca import OrcaStreamHandler, build_orca_report, build_orca_service
 from quaestor_actors.worker.throughput import ThroughputMeter
 
@@ -227,7 +227,7 @@ def test__response_of_each_call__also_of_a_failed_one__has_the_report_and_the_me
     request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, clock: Clock, server_kind: str, kind: str
 ) -> None:
     # gRPC's clients read the report themselves, and do not pass it on under its own name.
-    monkeypatch.setattr(orca, "TRAILER_KEY", "shown-bin")
+    monkeypatch.setattr(orca, "ORCA_TRAILER_KEY", "shown-bin")
     load = reporting_load()
     work(load, clock, requests=20, each_s=0.1)
     outcomes = {b"fine": grpc.StatusCode.OK, b"raise": grpc.StatusCode.UNKNOWN, b"abort": grpc.StatusCode.INTERNAL}
@@ -276,7 +276,7 @@ def test__watchers__get_reports_and_take_no_thread(
     load = reporting_load()
     work(load, clock, requests=20, each_s=0.1)
     # The synchronous server has one thread.
-    behaviour: Any = OrcaStreamHandler([load]) if server_kind == "sync" else partial(watch_orca, [load])
+    behaviour: Any = OrcaStreamHandler([load]) if server_kind == "sync" else partial(stream_orca_reports, [load])
     channels: Channels = request.getfixturevalue(f"{server_kind}_channel")
     with channels(lambda server: server.add_generic_rpc_handlers((build_orca_service(behaviour),))) as channel:
         method: Any = channel.unary_stream("/xds.service.orca.v3.OpenRcaService/StreamCoreMetrics")

@@ -19,7 +19,7 @@ from testbed.cluster import WORKER
 from testbed.ports import free_port
 
 from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc
-from quaestor_actors.worker.server import MAX_HEALTH_WATCHERS, REQUEST_THREADS
+from quaestor_actors.worker.server import DEFAULT_REQUEST_THREADS, MAX_HEALTH_WATCHERS
 
 Status = health_pb2.HealthCheckResponse.ServingStatus
 
@@ -99,7 +99,7 @@ def test__all_request_threads_busy__health_and_load_are_still_reported(worker: S
         ended.wait(30)
 
     stub = reflection_pb2_grpc.ServerReflectionStub(worker.channel)
-    streams = [stub.ServerReflectionInfo(questions(), timeout=30) for _ in range(REQUEST_THREADS)]
+    streams = [stub.ServerReflectionInfo(questions(), timeout=30) for _ in range(DEFAULT_REQUEST_THREADS)]
     try:
         assert all(next(stream) for stream in streams)
         assert check(worker, "Worker") == Status.SERVING

@@ -15,7 +15,7 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc
 from quaestor_actors.worker import LoadReporter, MachineUsage, ServiceLoad, aio
-from quaestor_actors.worker.reporter import COALESCE_S, MAX_WATCHERS
+from quaestor_actors.worker.reporter import MAX_LOAD_WATCHERS, REPORT_COALESCE_S
 
 Report = load_reporting_pb2.LoadReportResponse
 NEVER_S = 3600.0
@@ -85,7 +85,7 @@ def test__many_changes__are_sent_together_and_never_without_the_last_one(reporti
         told = [current(reports)]
         while told[-1] != 2000:
             told.append(current(reports))
-        most = (time.monotonic() - began) / COALESCE_S + 2
+        most = (time.monotonic() - began) / REPORT_COALESCE_S + 2
     assert told == sorted(set(told))
     assert len(told) <= most
 
@@ -128,7 +128,7 @@ def test__watchers__are_limited_and_occupy_no_request_thread(reporting: Reportin
     # The synchronous server has one thread for requests.
     load = ServiceLoad()
     with reporting.run(load) as channel:
-        watchers = [watch(channel) for _ in range(MAX_WATCHERS)]
+        watchers = [watch(channel) for _ in range(MAX_LOAD_WATCHERS)]
         assert {current(watcher) for watcher in watchers} == {0}
         for _ in range(3):
             with pytest.raises(grpc.RpcError) as caught:

@@ -8,12 +8,12 @@ from typing import NotRequired, TypedDict
 from quaestor_actors.operations.views.documents.status import (
     ActorFields,
     AgentDocument,
-    ClusterFields,
+    ClusterDocumentHeader,
+    ClusterHostField,
     ConfigurationDocument,
-    HostField,
     MemberDocument,
-    SinceFields,
-    VersionField,
+    SchemaVersionField,
+    StateDurationFields,
 )
 from quaestor_actors.util.json_types import Json
 
@@ -36,11 +36,11 @@ class EventDocument(TypedDict):
     duration_s: float | None
 
 
-class HostEventDocument(EventDocument, HostField):
+class HostEventDocument(EventDocument, ClusterHostField):
     """The JSON form of an event together with the name of its host."""
 
 
-class EventsDocument(ClusterFields):
+class EventsDocument(ClusterDocumentHeader):
     """The JSON output of `quaestor events`."""
 
     events: Sequence[HostEventDocument]
@@ -53,7 +53,7 @@ class LogLineFields(TypedDict):
     member: str
 
 
-class RejectionDocument(TypedDict):
+class XdsRejectionDocument(TypedDict):
     """The JSON form of a resource that an xDS client rejects. See `RejectionView`."""
 
     kind: str
@@ -61,7 +61,7 @@ class RejectionDocument(TypedDict):
     reason: str
 
 
-class XdsClientDocument(HostField, SinceFields):
+class XdsClientDocument(ClusterHostField, StateDurationFields):
     """The JSON form of one client of the xDS control plane."""
 
     address: str
@@ -73,10 +73,10 @@ class XdsClientDocument(HostField, SinceFields):
     services: Sequence[str]
     services_without_location: Sequence[str]
     is_current: bool
-    rejections: Sequence[RejectionDocument]
+    rejections: Sequence[XdsRejectionDocument]
 
 
-class XdsDocument(ClusterFields):
+class XdsDocument(ClusterDocumentHeader):
     """The JSON output of `quaestor xds`."""
 
     addresses: Sequence[str]
@@ -97,7 +97,7 @@ class LocationErrorsDocument(ErrorRateFields):
     address: str
 
 
-class HostAnswerFields(HostField, total=False):
+class HostReachabilityFields(ClusterHostField, total=False):
     """The JSON fields that name the explained item's host and say whether that host answers.
 
     They are missing if the cluster has a single host.
@@ -106,7 +106,7 @@ class HostAnswerFields(HostField, total=False):
     is_current: bool
 
 
-class ExplainFields(ClusterFields):
+class CommonExplainFields(ClusterDocumentHeader):
     """The JSON fields that `quaestor explain` writes for every kind of subject."""
 
     subject: str
@@ -122,7 +122,7 @@ class ExplainFields(ClusterFields):
     output_path: str | None
 
 
-class ExplainActorDocument(ExplainFields, HostAnswerFields):
+class ExplainActorDocument(CommonExplainFields, HostReachabilityFields):
     """The JSON output of `quaestor explain` for an actor."""
 
     change: ConfigurationDocument | None
@@ -134,7 +134,7 @@ class ExplainMemberDocument(ExplainActorDocument):
     clients: Sequence[XdsClientDocument]
 
 
-class ExplainServiceDocument(ExplainFields):
+class ExplainServiceDocument(CommonExplainFields):
     """The JSON output of `quaestor explain` for a service."""
 
     locations: Sequence[str]
@@ -161,7 +161,7 @@ class HistoryEntryDocument(TypedDict):
     links: Mapping[str, str]
 
 
-class HistoryDocument(ClusterFields):
+class HistoryDocument(ClusterDocumentHeader):
     """The JSON output of `quaestor history`."""
 
     entries: Sequence[HistoryEntryDocument]
@@ -177,7 +177,7 @@ class PlanHostField(TypedDict, total=False):
     host: str
 
 
-class ActionFields(TypedDict):
+class PlanActionFields(TypedDict):
     """The JSON fields that say what an action of a plan does, and why."""
 
     action: str
@@ -185,7 +185,7 @@ class ActionFields(TypedDict):
     reason: str
 
 
-class ValueChangeDocument(TypedDict):
+class ConfigValueChangeDocument(TypedDict):
     """The JSON form of a configuration key that an action changes, with its old and new value."""
 
     key: str
@@ -193,10 +193,10 @@ class ValueChangeDocument(TypedDict):
     after: Json
 
 
-class ActionDocument(ActionFields, PlanHostField):
+class PlanActionDocument(PlanActionFields, PlanHostField):
     """The JSON form of one action of a configuration plan."""
 
-    changes: Sequence[ValueChangeDocument]
+    changes: Sequence[ConfigValueChangeDocument]
     step: int
     effect: str
     has_gap: bool
@@ -209,13 +209,13 @@ class PlanStepDocument(PlanHostField):
     text: str
 
 
-class PlanDocument(ClusterFields):
+class PlanDocument(ClusterDocumentHeader):
     """The JSON output of `quaestor plan`."""
 
-    actions: Sequence[ActionDocument]
+    actions: Sequence[PlanActionDocument]
     steps: Sequence[PlanStepDocument]
     digest: str
-    under_way: Sequence[ActionFields]
+    under_way: Sequence[PlanActionFields]
 
 
 class LeaseOwnerDocument(TypedDict):
@@ -255,7 +255,7 @@ class RegistrationDocument(RegistrationFields):
     health_reason: str | None
 
 
-class RegistryListDocument(VersionField):
+class RegistryListDocument(SchemaVersionField):
     """The JSON output of `quaestor registry list`."""
 
     source: str
@@ -264,14 +264,14 @@ class RegistryListDocument(VersionField):
     strangers: Sequence[str]
 
 
-class RegistryChangeDocument(VersionField, RegistrationFields):
+class RegistryChangeDocument(SchemaVersionField, RegistrationFields):
     """One JSON line of `quaestor registry watch`, which reports one change."""
 
     time: str
     change: str
 
 
-class FoundLocationDocument(TypedDict):
+class DiscoveredLocationDocument(TypedDict):
     """The JSON form of one location that a balancer has returned."""
 
     service: str
@@ -281,17 +281,17 @@ class FoundLocationDocument(TypedDict):
     use_tls: bool | None
 
 
-class DiscoverDocument(VersionField):
+class DiscoverDocument(SchemaVersionField):
     """The JSON output of `quaestor discover`."""
 
     balancer: str
     service: str
     scope: str
     is_ranked: bool
-    locations: Sequence[FoundLocationDocument]
+    locations: Sequence[DiscoveredLocationDocument]
 
 
-class FindingDocument(TypedDict):
+class DoctorFindingDocument(TypedDict):
     """The JSON form of one `Finding` of `quaestor doctor`."""
 
     check: str
@@ -301,10 +301,10 @@ class FindingDocument(TypedDict):
     remedy: str
 
 
-class DoctorDocument(VersionField):
+class DoctorDocument(SchemaVersionField):
     """The JSON output of `quaestor doctor`."""
 
-    findings: Sequence[FindingDocument]
+    findings: Sequence[DoctorFindingDocument]
 
 
 class HealthCheckDocument(TypedDict):
@@ -316,7 +316,7 @@ class HealthCheckDocument(TypedDict):
     reason: str
 
 
-class HealthDocument(VersionField):
+class HealthDocument(SchemaVersionField):
     """The JSON output of `quaestor health`."""
 
     checks: Sequence[HealthCheckDocument]
@@ -338,7 +338,7 @@ class ServiceLoadDocument(TypedDict):
     changed_at: str | None
 
 
-class LoadDocument(VersionField):
+class LoadDocument(SchemaVersionField):
     """The JSON output of `quaestor load`."""
 
     loads: Sequence[ServiceLoadDocument]
@@ -362,13 +362,13 @@ class ReceiverDocument(TypedDict):
     trial: TestNotificationDocument | None
 
 
-class NotifyDocument(VersionField):
+class NotifyDocument(SchemaVersionField):
     """The JSON output of `quaestor notify`."""
 
     receivers: Sequence[ReceiverDocument]
 
 
-class VersionsDocument(VersionField):
+class VersionsDocument(SchemaVersionField):
     """The JSON output of `quaestor version`."""
 
     versions: Mapping[str, str | None]

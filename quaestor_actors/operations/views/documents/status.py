@@ -6,25 +6,25 @@ from collections.abc import Mapping, Sequence
 from typing import NotRequired, TypedDict
 
 
-class VersionField(TypedDict):
+class SchemaVersionField(TypedDict):
     """The `schemaVersion` field, with which every top-level JSON document begins."""
 
     schemaVersion: int
 
 
-class ClusterFields(VersionField):
+class ClusterDocumentHeader(SchemaVersionField):
     """The schema version and cluster name, with which every JSON document about a cluster begins."""
 
     cluster: str
 
 
-class HostField(TypedDict, total=False):
+class ClusterHostField(TypedDict, total=False):
     """The JSON field that names an entry's host. It is missing if the cluster has a single host."""
 
     cluster_host: str
 
 
-class SinceFields(TypedDict):
+class StateDurationFields(TypedDict):
     """The JSON fields that say when a state began and how many seconds it has lasted."""
 
     since: str
@@ -57,7 +57,7 @@ class JobDocument(TypedDict):
     runs: Sequence[JobRunDocument]
 
 
-class MemberDocument(SinceFields):
+class MemberDocument(StateDurationFields):
     """The JSON form of a member's status. See `MemberView`."""
 
     member: str
@@ -120,30 +120,30 @@ class ActorFields(TypedDict):
     restarts: int
 
 
-class ActorDocument(ActorFields, SinceFields):
+class ActorDocument(ActorFields, StateDurationFields):
     """The JSON form of an actor's status, with the time since its state began."""
 
 
-class HostMemberDocument(MemberDocument):
+class MultiHostMemberDocument(MemberDocument):
     """The JSON form of a member's status in a multi-host cluster."""
 
     cluster_host: str
     is_current: bool
 
 
-class HostAgentDocument(AgentDocument):
+class MultiHostAgentDocument(AgentDocument):
     """The JSON form of an agent's status in a multi-host cluster."""
 
     cluster_host: str
 
 
-class HostActorDocument(ActorDocument):
+class MultiHostActorDocument(ActorDocument):
     """The JSON form of an actor's status in a multi-host cluster."""
 
     cluster_host: str
 
 
-class RegistryDocument(SinceFields):
+class RegistryDocument(StateDurationFields):
     """The JSON form of the state of a host's registry. See `RegistryView`."""
 
     store: str
@@ -173,7 +173,7 @@ class ConfigurationDocument(TypedDict):
     step: str
 
 
-class PlaceDocument(TypedDict):
+class FloatingPlacementDocument(TypedDict):
     """The JSON form of a floating member's assignment to a host. See `PlaceView`."""
 
     member: str
@@ -187,14 +187,14 @@ class CoordinationDocument(TypedDict):
     host: str
     coordinator: str
     hosts: Sequence[str]
-    places: Sequence[PlaceDocument]
+    places: Sequence[FloatingPlacementDocument]
     since: str
     trouble: str
     unlisted: Sequence[str]
     withheld: Sequence[str]
 
 
-class HostDocument(SinceFields):
+class HostDocument(StateDurationFields):
     """The JSON form of a host's state, without its members and actors."""
 
     name: str
@@ -216,7 +216,7 @@ class StatusHostDocument(HostDocument):
     change: ConfigurationDocument | None
 
 
-class TreeFields(ClusterFields):
+class CommonStatusFields(ClusterDocumentHeader):
     """The JSON fields that `quaestor status` and `quaestor top` share.
 
     The optional fields are there if the cluster has several hosts.
@@ -236,13 +236,13 @@ class TreeFields(ClusterFields):
     coordination: NotRequired[CoordinationDocument]
 
 
-class TreeDocument(TreeFields):
+class TreeDocument(CommonStatusFields):
     """The JSON output of `quaestor tree`, which holds the status that the cluster itself reports."""
 
     members: Sequence[MemberDocument]
 
 
-class CanarySideDocument(TypedDict):
+class CanaryCohortDocument(TypedDict):
     """The JSON form of the statistics of an agent's canary members or unchanged members on one host."""
 
     agent: str
@@ -257,7 +257,7 @@ class CanarySideDocument(TypedDict):
     error_rate: float | None
 
 
-class OrphanDocument(TypedDict):
+class OrphanedMemberDocument(TypedDict):
     """The JSON form of a member that still runs although its cluster has stopped."""
 
     cluster: str
@@ -268,13 +268,13 @@ class OrphanDocument(TypedDict):
 class StatusDocument(TreeDocument):
     """The JSON output of `quaestor status`."""
 
-    canary: Sequence[CanarySideDocument]
+    canary: Sequence[CanaryCohortDocument]
     groups: Sequence[Mapping[str, object]]
-    without_cluster: Sequence[OrphanDocument]
+    without_cluster: Sequence[OrphanedMemberDocument]
     restart_due: bool
 
 
-class UsageFields(TypedDict):
+class ResourceUsageFields(TypedDict):
     """The JSON fields for a member's CPU usage, memory and load."""
 
     cpu_percent: float | None
@@ -282,11 +282,11 @@ class UsageFields(TypedDict):
     load: float | None
 
 
-class TopMemberDocument(MemberDocument, UsageFields):
+class TopMemberDocument(MemberDocument, ResourceUsageFields):
     """The JSON form of a member's status and resource usage in `quaestor top`."""
 
 
-class MachineDocument(TypedDict):
+class MachineLoadDocument(TypedDict):
     """The JSON form of this machine's load average, CPU count and memory usage."""
 
     load_average: float
@@ -294,11 +294,11 @@ class MachineDocument(TypedDict):
     memory_percent: float | None
 
 
-class TopDocument(TreeFields):
+class TopDocument(CommonStatusFields):
     """The JSON output of `quaestor top`."""
 
     members: Sequence[TopMemberDocument]
-    machine: MachineDocument
+    machine: MachineLoadDocument
 
 
 class HostRowDocument(HostDocument):
@@ -309,7 +309,7 @@ class HostRowDocument(HostDocument):
     coordinates: bool | None
 
 
-class HostsDocument(ClusterFields):
+class HostsDocument(ClusterDocumentHeader):
     """The JSON output of `quaestor hosts`."""
 
     host: str

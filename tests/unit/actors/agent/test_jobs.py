@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 from support.simple_tree import agent, cluster, simple_tree
 from testbed.event_rings import events_in
 
-from quaestor_actors.actors.agent.job_runs import JobRuns
-from quaestor_actors.actors.alerts.alert_conditions import LatestViews, find_tree_conditions
+from quaestor_actors.actors.agent.job_runs import JobRunManager
+from quaestor_actors.actors.alerts.alert_conditions import LatestClusterViews, find_host_alert_conditions
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.adapters.records import job_file
 from quaestor_actors.core.hosts import cluster_keys
@@ -121,26 +121,28 @@ def test__job__starts_at_its_times_alone_and_keeps_each_result(start):
 def test__time_that_passes_while_the_supervisor_works__is_not_lost(start, monkeypatch):
     tree = start(job())
     tree.pass_time(99)
-    write_events = JobRuns.write_events
+    write_events = JobRunManager.write_run_events
 
     def slowly(*arguments):
         monkeypatch.undo()
         tree.clock.jump(2)
         write_events(*arguments)
 
-    monkeypatch.setattr(JobRuns, "write_events", slowly)
+    monkeypatch.setattr(JobRunManager, "write_run_events", slowly)
     tree.command(MemberCommand.START, "Backup")
     tree.pass_time(0.1)
     assert len(tree.spawned) == 1
 
 
 def test__failure__is_a_trouble_until_a_run_succeeds(start):
-    tree, views, kinds = start(job("0 0 1 1 *")), LatestViews(), []
+    tree, views, kinds = start(job("0 0 1 1 *")), LatestClusterViews(), []
     for end in (3, None, 0):
         tree.command(MemberCommand.RUN_NOW, "Backup")
         tree.command(MemberCommand.STOP, "Backup") if end is None else finish(tree, end)
-        views.replace_tree(tree.status())
-        kinds.append([each.kind for each in find_tree_conditions(views, host="", at=0.0) if not isinstance(each, str)])
+        views.replace_from_snapshot(tree.status())
+        kinds.append(
+            [each.kind for each in find_host_alert_conditions(views, host="", at=0.0) if not isinstance(each, str)]
+        )
     assert kinds == [["job_failed"], ["job_failed"], []]
 
 
@@ -368,7 +370,9 @@ def test__record_that_cannot_be_read__ends_no_incident_and_is_awaited_no_longer_
         tree.kill("agents")
         tree.pass_time(3)
         assert tree.shown(JOB).reason.endswith("Backup.runs does not answer")
-        assert list(find_tree_conditions(LatestViews(members={JOB: tree.shown(JOB)}), host="", at=0)) == [JOB]
+        assert list(find_host_alert_conditions(LatestClusterViews(members={JOB: tree.shown(JOB)}), host="", at=0)) == [
+            JOB
+        ]
     tree.pass_time(3)
     assert "does not answer" not in tree.shown(JOB).reason
 
@@ -406,7 +410,7 @@ def test__host_that_takes_over_with_a_slow_clock__repeats_no_time_and_reports_th
     tree.pass_time(3)
     due_at, before = tree.shown(JOB).job.next_at, stored(tree)
     run = JobRun(number=1, outcome="running", at=due_at, due_at=due_at, host="a2")
-    of_other = JobHistory(schedule=before.schedule, covered=((due_at - 100, due_at),), runs=(run,))
+    of_other = JobHistory(schedule=before.schedule, handled_periods=((due_at - 100, due_at),), runs=(run,))
     lose_lease(tree)
     in_store(tree, lambda store: store.transact([Put(key=RECORD_KEY, value=format_job_record(of_other))]))
     tree.pass_time(15)

@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 from support.appending_process import AppendingProcess
 
-from quaestor_actors.actors.agent.member_outputs import MAX_ERROR_AGE_S, LastOutput, MemberOutputs
-from quaestor_actors.actors.event_ring import EventRing
+from quaestor_actors.actors.agent.member_outputs import MAX_ERROR_LINE_AGE_S, EndedProcessOutput, MemberLogFiles
+from quaestor_actors.actors.event_ring import EventRecorder
 from quaestor_actors.adapters.members.processes import ProcessExit
 
 FAILED = ProcessExit(reason="exited with code 3", is_normal=False)
@@ -22,7 +22,7 @@ NAME = "Worker/1"
 
 
 @pytest.fixture
-def outputs(tmp_path: Path) -> MemberOutputs:
+def outputs(tmp_path: Path) -> MemberLogFiles:
     env = SimpleNamespace(clock=time.monotonic, wall_clock=time.time)
     owner: Any = SimpleNamespace(
         log=logging.getLogger("test"),
@@ -31,7 +31,7 @@ def outputs(tmp_path: Path) -> MemberOutputs:
         get_shared_part=lambda _: SimpleNamespace(follow_directory=lambda *_: None),
         wake_at=lambda *_: None,
     )
-    return MemberOutputs(owner, tmp_path, ring=EventRing(owner, tmp_path / "Worker.events"))
+    return MemberLogFiles(owner, tmp_path, ring=EventRecorder(owner, tmp_path / "Worker.events"))
 
 
 @pytest.fixture
@@ -43,18 +43,18 @@ def member(tmp_path: Path) -> Iterator[AppendingProcess]:
 
 
 @pytest.fixture(params=["started", "taken over"])
-def watched(request: pytest.FixtureRequest, outputs: MemberOutputs, member: AppendingProcess) -> MemberOutputs:
+def watched(request: pytest.FixtureRequest, outputs: MemberLogFiles, member: AppendingProcess) -> MemberLogFiles:
     if request.param == "started":
         outputs.prepare_log(NAME)
-    outputs.follow_output(NAME, member.id)
+    outputs.track_output(NAME, member.id)
     return outputs
 
 
-def error_of(output: LastOutput, ending: ProcessExit = FAILED) -> str:
+def error_of(output: EndedProcessOutput, ending: ProcessExit = FAILED) -> str:
     return output.find_error_line(ending, str, now=time.time())
 
 
-def test__error__is_quoted(watched: MemberOutputs, member: AppendingProcess) -> None:
+def test__error__is_quoted(watched: MemberLogFiles, member: AppendingProcess) -> None:
     member.says("ready")
     member.says("Error: no more cheese")
     member.says("")
@@ -63,7 +63,7 @@ def test__error__is_quoted(watched: MemberOutputs, member: AppendingProcess) -> 
 
 
 def test__next_process_writes_already__the_former_one_is_quoted(
-    watched: MemberOutputs, member: AppendingProcess
+    watched: MemberLogFiles, member: AppendingProcess
 ) -> None:
     member.says("Error: no more cheese")
     output = watched.take_last_output(NAME)
@@ -72,24 +72,24 @@ def test__next_process_writes_already__the_former_one_is_quoted(
 
 
 def test__next_process_writes_already__the_silence_of_the_former_one_counts(
-    outputs: MemberOutputs, member: AppendingProcess
+    outputs: MemberLogFiles, member: AppendingProcess
 ) -> None:
     outputs.prepare_log(NAME)
-    outputs.follow_output(NAME, member.id)
+    outputs.track_output(NAME, member.id)
     output = outputs.take_last_output(NAME)
     member.says("Error: of the next process")
     assert (error_of(output), output.read_last_line(str)) == ("", "")
 
 
-def test__silent_end__quotes_no_error_of_an_earlier_process(watched: MemberOutputs) -> None:
+def test__silent_end__quotes_no_error_of_an_earlier_process(watched: MemberLogFiles) -> None:
     assert error_of(watched.take_last_output(NAME)) == ""
 
 
 def test__error_long_before_the_end__is_not_why(
-    watched: MemberOutputs, member: AppendingProcess, tmp_path: Path
+    watched: MemberLogFiles, member: AppendingProcess, tmp_path: Path
 ) -> None:
     member.says("Error: no more cheese")
-    ago = time.time() - MAX_ERROR_AGE_S - 1
+    ago = time.time() - MAX_ERROR_LINE_AGE_S - 1
     os.utime(tmp_path / "Worker-1.log", (ago, ago))
     output = watched.take_last_output(NAME)
     assert (error_of(output), output.read_last_line(str)) == ("", "Error: no more cheese")
@@ -98,16 +98,16 @@ def test__error_long_before_the_end__is_not_why(
 @pytest.mark.parametrize(
     "reason", ["killed by SIGTERM", "killed by SIGHUP", "exited with code 143", "killed for memory at 9 MB"]
 )
-def test__ended_from_outside__no_error_is_why(watched: MemberOutputs, member: AppendingProcess, reason: str) -> None:
+def test__ended_from_outside__no_error_is_why(watched: MemberLogFiles, member: AppendingProcess, reason: str) -> None:
     member.says("Error: no more cheese")
     assert error_of(watched.take_last_output(NAME), ProcessExit(reason=reason, is_normal=False)) == ""
 
 
 def test__taken_over_and_silent__the_last_line_is_from_this_process(
-    outputs: MemberOutputs, member: AppendingProcess
+    outputs: MemberLogFiles, member: AppendingProcess
 ) -> None:
-    outputs.follow_output(NAME, member.id)
+    outputs.track_output(NAME, member.id)
     assert outputs.take_last_output(NAME).read_last_line(str) == "its last words"
     outputs.prepare_log(NAME)
-    outputs.follow_output(NAME, member.id)
+    outputs.track_output(NAME, member.id)
     assert outputs.take_last_output(NAME).read_last_line(str) == ""

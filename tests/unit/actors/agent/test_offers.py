@@ -16,14 +16,14 @@ from quaestor_actors.actors.agent.registrations import AgentRegistrations
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.messages.agent import AgentPlan, MemberCommand
-from quaestor_actors.actors.messages.launcher import ChangeJudged, ReloadSpec
+from quaestor_actors.actors.messages.launcher import ReloadSpec, TrialVerdictReached
 from quaestor_actors.core.agent.offers import MIN_OFFER_TIMEOUT_S
 from quaestor_actors.core.agent.rules import build_registrations
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.changes.planning import RunningMember, plan_change
 from quaestor_actors.core.changes.verdict import ConfigurationChange
 from quaestor_actors.core.member.state import Health, MemberRules, SupervisedMember
-from quaestor_actors.core.registry.store_followers import PROPAGATION_DELAY_S
+from quaestor_actors.core.registry.store_followers import BALANCER_PROPAGATION_DELAY_S
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, RecyclingSpec, StoreSpec
 from quaestor_actors.core.states import MemberState
 
@@ -114,9 +114,9 @@ def test__cluster_with_etcd_and_no_balancer__gives_the_followers_of_etcd_a_momen
     tree = begin(FREE, balancer=None, stores=(StoreSpec(endpoints=(("etcd", 2379),)),))
     old = alive(tree)
     tree.command(MemberCommand.RESTART_ROLLING, "Web/1")
-    tree.pass_time(PROPAGATION_DELAY_S * 0.9)
+    tree.pass_time(BALANCER_PROPAGATION_DELAY_S * 0.9)
     assert old < alive(tree)
-    tree.pass_time(PROPAGATION_DELAY_S)
+    tree.pass_time(BALANCER_PROPAGATION_DELAY_S)
     assert len(old & alive(tree)) == 1
 
 
@@ -152,7 +152,7 @@ def try_out(tree: SimpleTree, new: AgentSpec) -> None:
 
 
 def verdicts(tree: SimpleTree) -> list[str]:
-    return [each.verdict.error for each in tree.heard if isinstance(each, ChangeJudged)]
+    return [each.verdict.error for each in tree.heard if isinstance(each, TrialVerdictReached)]
 
 
 CHANGES = {
@@ -218,10 +218,10 @@ def test__successor_on_a_shared_port__is_no_new_location_for_the_balancers(tmp_p
     owner.send = lambda _, message: sent.append(message.registrations)
     member = SupervisedMember(member_id="Web/1", state=MemberState.SERVING, port=5001)
     old, new = (AgentState(members={"Web/1": replace(member, incarnation=incarnation)}) for incarnation in (1, 2))
-    specs = AgentSpecifications(AgentPlan(spec=FREE, rules=MemberRules(), heartbeat_interval_s=1), tmp_path)
+    specs = AgentSpecifications(AgentPlan(spec=FREE, member_rules=MemberRules(), heartbeat_interval_s=1), tmp_path)
     registrations = AgentRegistrations(owner, specs)
     registrations.attach_registry(registry, 1, old)
     registrations.switch_to_successor("Web/1")
-    registrations.sync(new)
+    registrations.sync_registrations(new)
     registrations.attach_registry(registry, 2, new)
     assert sent == [build_registrations(FREE, 5001, 1)] * 2

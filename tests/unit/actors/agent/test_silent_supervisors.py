@@ -106,7 +106,7 @@ def test__carrier_that_works__has_more_time(start, monkeypatch):
     working = ProcessActivity(cpu_s=1.0, is_waiting_for_cpu_or_disk=True)
     monkeypatch.setattr(TreeActor, "env", replace(TreeActor.env, read_activity=lambda _: working))
     assert ask_status(tree).members[0].state == "serving"
-    tree.pass_time(silence.BUSY_ANSWER_TIMEOUT_S)
+    tree.pass_time(silence.BUSY_CARRIER_PING_TIMEOUT_S)
     assert ask_status(tree).members[0].state == "unknown"
 
 

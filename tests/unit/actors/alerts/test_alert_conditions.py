@@ -9,7 +9,7 @@ import pytest
 from quaestor_actors.actors.alerts.alert_conditions import (
     RECOVERY_PERIOD_S,
     SAME_INCIDENT_WINDOW_S,
-    LatestViews,
+    LatestClusterViews,
     compute_expected_hosts,
     find_cluster_conditions,
     find_lost_host_conditions,
@@ -17,7 +17,7 @@ from quaestor_actors.actors.alerts.alert_conditions import (
 )
 from quaestor_actors.actors.messages.view import HostView, RegistryView, TreeView
 from quaestor_actors.core.alerts.incidents import AlertCondition
-from quaestor_actors.core.hosts.membership import LEFT_REASON
+from quaestor_actors.core.hosts.membership import HOST_LEFT_REASON
 
 NOW = 10_000.0
 AWAY = RegistryView(store="etcd at h:2379", state="degraded", since=NOW, reason="refused", locations=0, registered=0)
@@ -57,7 +57,7 @@ def test__host_that_leaves_in_order__need_not_be_there() -> None:
     there = compute_expected_hosts(hosts("here", "joined", "joined"), frozenset())
     assert there == {"a2", "a3"}
     assert compute_expected_hosts(hosts("here", "lost", "joined"), there) == there
-    assert compute_expected_hosts(hosts("here", "lost", "joined", reason=LEFT_REASON), there) == {"a3"}
+    assert compute_expected_hosts(hosts("here", "lost", "joined", reason=HOST_LEFT_REASON), there) == {"a3"}
     assert compute_expected_hosts(hosts("here", "awaited"), there) == {"a2"}
 
 
@@ -77,5 +77,5 @@ def test__etcd_without_an_answer__is_told_by_one_host(
     others = hosts("joined", "here")
     others["a1"] = replace(others["a1"], tree=tree, is_current=is_current)
     own = find_cluster_conditions(AWAY, None, None, at=NOW)
-    told, _ = suppress_duplicate_conditions(own, LatestViews(hosts=others), own="a2", at=NOW)
+    told, _ = suppress_duplicate_conditions(own, LatestClusterViews(hosts=others), own="a2", at=NOW)
     assert isinstance(told, AlertCondition) is is_told

@@ -11,7 +11,7 @@ from support.simple_tree import SimpleTree, agent
 from unit.actors.told_people import People, receiver
 
 from quaestor_actors.actors.messages.agent import MemberCommand
-from quaestor_actors.actors.messages.launcher import ShowConfiguration
+from quaestor_actors.actors.messages.launcher import UpdateConfigurationView
 from quaestor_actors.actors.messages.view import ConfigurationView
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.restart import Backoff, Intensity, RestartType
@@ -114,7 +114,7 @@ def noted(tree: SimpleTree, number: int, result: str, reason: str = "") -> None:
     view = ConfigurationView(
         number=number, result=result, reason=reason, at=tree.clock.wall_clock(), by="jo", how="", former=None
     )
-    tree.send(tree.root, ShowConfiguration(view=view))
+    tree.send(tree.root, UpdateConfigurationView(view=view))
     tree.pass_time(10.0)
 
 

@@ -11,11 +11,11 @@ from support.simple_tree import SimpleTree, agent
 from testbed.event_rings import events_in
 from unit.actors.told_people import People, receiver
 
-from quaestor_actors.actors.alerts.alert_conditions import RECOVERY_PERIOD_S, LatestViews
+from quaestor_actors.actors.alerts.alert_conditions import RECOVERY_PERIOD_S, LatestClusterViews
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.loads import LoadsReply
 from quaestor_actors.adapters.balancing.balancer import BalancerStatus
-from quaestor_actors.core.balancing.ejection import CallCounts, Ejection, MemberErrors
+from quaestor_actors.core.balancing.ejection import CallCounts, Ejection, MemberErrorStats
 from quaestor_actors.core.balancing.traffic import LocationEjected, LocationRestored
 from quaestor_actors.core.spec import BalancerSpec
 
@@ -27,14 +27,16 @@ class Shop:
     """A cluster with two frontends, which know the errors of Worker/2."""
 
     def __init__(self, tree: SimpleTree) -> None:
-        self.tree, self.people, self.errors = tree, People(tree), MemberErrors()
+        self.tree, self.people, self.errors = tree, People(tree), MemberErrorStats()
 
     def eject(self) -> None:
-        ejection = Ejection(since=self.tree.clock.now(), own_calls=CallCounts(10, 9), sibling_calls=CallCounts(40, 0))
-        self.errors = MemberErrors(total_calls=CallCounts(50, 9), error_rate=0.9, ejection=ejection)
+        ejection = Ejection(
+            since=self.tree.clock.now(), member_calls=CallCounts(10, 9), sibling_calls=CallCounts(40, 0)
+        )
+        self.errors = MemberErrorStats(total_calls=CallCounts(50, 9), error_rate=0.9, ejection=ejection)
 
     def forget(self) -> None:
-        self.errors = MemberErrors()
+        self.errors = MemberErrorStats()
 
 
 @pytest.fixture
@@ -97,7 +99,7 @@ def test__restart_that_forgets_the_ejection_for_a_while__tells_nothing_again(sho
 
 
 def test__while_a_balancer_does_not_answer__an_ejected_member_is_not_well() -> None:
-    views = LatestViews(last_ejected_at={"Worker/2": 0.0})
+    views = LatestClusterViews(last_ejected_at={"Worker/2": 0.0})
     for at, is_complete in ((100.0, False), (110.0, True)):
         views.update_ejections(LoadsReply(request_id="", loads=(), is_complete=is_complete), at=at)
         assert "Worker/2" in views.last_ejected_at

@@ -10,7 +10,7 @@ from support.xds_clients import BAD_POLICY, client
 
 from quaestor_actors.actors.balancer import xds_clients
 from quaestor_actors.actors.messages.operator import XdsClientsReply, XdsClientsRequest
-from quaestor_actors.adapters.records.event_log import ClusterEvents
+from quaestor_actors.adapters.records.event_log import ClusterEventReader
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.spec import BalancerSpec, XdsSpec
 from quaestor_actors.core.xds.clients import Rejection
@@ -29,7 +29,7 @@ def listed(tree: SimpleTree, *about: str) -> XdsClientsReply:
 
 
 def events(tree: SimpleTree) -> list[Event]:
-    return [each for each in ClusterEvents(tree.directory / "logs").read_new_events() if each.after == "rejected"]
+    return [each for each in ClusterEventReader(tree.directory / "logs").read_new_events() if each.after == "rejected"]
 
 
 @pytest.fixture

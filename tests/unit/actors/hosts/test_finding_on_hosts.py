@@ -13,12 +13,12 @@ from thespian.actors import Actor, ActorSystemConventionUpdate
 from thespian.system.simpleSystemBase import PendingSend
 from thespian.system.transport.TCPTransport import TCPTransport
 
-from quaestor_actors.actors.hosts.hosts_actor import HOST_TIMEOUT_S, HostsActor
+from quaestor_actors.actors.hosts.hosts_actor import HOST_REPLY_TIMEOUT_S, HostsActor
 from quaestor_actors.actors.messages.hosts import ForwardedRequest, StartHosts
 from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.actors.messages.user_actor import FindActorOnOtherHosts, FindActorOnThisHost, FindActorReply
 from quaestor_actors.core.hosts.finding import ActorAvailability, ActorProblem
-from quaestor_actors.core.hosts.membership import HOST_CAPABILITY, ROOT_CAPABILITY
+from quaestor_actors.core.hosts.membership import HOST_NAME_CAPABILITY, ROOT_ADDRESS_CAPABILITY
 from quaestor_actors.core.spec import HostSpec
 
 NAMES = ("a1", "a2", "a3")
@@ -74,7 +74,7 @@ class World:
 
     def heard(self, name: str, *, there: bool = True) -> None:
         address = TCPTransport.getAddressFromString(f"10.0.0.{name[1]}:7071")
-        said = {HOST_CAPABILITY: name, ROOT_CAPABILITY: self.roots[name]}
+        said = {HOST_NAME_CAPABILITY: name, ROOT_ADDRESS_CAPABILITY: self.roots[name]}
         self.system.send(self.hosts, ActorSystemConventionUpdate(address, said, there))
         self.settle()
 
@@ -126,7 +126,7 @@ def test__host_where_it_does_not_work__its_reason_is_returned(world: World) -> N
 
 def test__silent_host__is_waited_for_until_the_time_is_over(world: World) -> None:
     assert world.find("a2") is None
-    world.system.clock.advance(HOST_TIMEOUT_S, at_due=world.settle)
+    world.system.clock.advance(HOST_REPLY_TIMEOUT_S, at_due=world.settle)
     world.settle()
     assert world.answer is not None
     expected = ActorAvailability(trouble=ActorProblem.AWAY, reason="a2 is there, and does not answer")

@@ -11,10 +11,10 @@ from testbed.event_rings import events_in
 
 from quaestor_actors.core.event import EventKind
 from quaestor_actors.core.hosts import cluster_keys
-from quaestor_actors.core.hosts.grants import Grant, RunningSlotsChanged
+from quaestor_actors.core.hosts.grants import FloatingMemberGrant, RunningMembersChanged
 from quaestor_actors.core.spec import AgentSpec, Floating, HostSpec, Slot, StoreSpec
 from quaestor_actors.core.store import KeyValue, Put, StoreUnavailableError
-from quaestor_actors.daemon.root.events import RING_NAME
+from quaestor_actors.daemon.root.events import EVENT_LOG_FILE_NAME
 
 Start = Callable[..., SimpleTree]
 
@@ -139,7 +139,7 @@ def test__store_that_does_not_answer__floating_members_end_before_the_lease_and_
         assert (view.trouble, view.coordinator) == ("no answer", "")
     tree.pass_time(30.0)
     check(tree)
-    events = events_in(tree.directory / "logs" / RING_NAME)
+    events = events_in(tree.directory / "logs" / EVENT_LOG_FILE_NAME)
     changes = [(each.subject, each.before, each.after) for each in events if each.kind is EventKind.HOST]
     assert changes == [
         ("coordinator", None, "a1"),
@@ -177,7 +177,7 @@ def test__hanging_coordinator__no_member_starts_after_the_end_of_the_term(begin:
 
 def test__member_that_is_placed_elsewhere__is_released_after_its_end(begin: Start) -> None:
     tree = begin()
-    moved = Put(key=cluster_keys.build_slot_key("hello", TWO), value="a2")
+    moved = Put(key=cluster_keys.build_placement_key("hello", TWO), value="a2")
     # The other host is present, and a coordinator has placed the member there.
     tree.world.loop.run_until_complete(
         tree.world.store.transact([Put(key=cluster_keys.build_host_key("hello", "a2"), value="a2"), moved])
@@ -196,7 +196,7 @@ def test__stop__ends_floating_members_and_deletes_the_hosts_keys(begin: Start, s
     # The stop must wait neither for the end of the lease nor for an actor that waits in vain.
     tree.pass_time(1.0)
     assert tree.has_stopped
-    places = {cluster_keys.build_slot_key("hello", slot) for slot in (ONE, TWO)}
+    places = {cluster_keys.build_placement_key("hello", slot) for slot in (ONE, TWO)}
     assert set(keys(tree)) == {cluster_keys.build_agreement_key("hello"), *places}
     assert not tree.members
     assert not [each for each in tree.processes.alive if each.name == "warden"]
@@ -205,7 +205,7 @@ def test__stop__ends_floating_members_and_deletes_the_hosts_keys(begin: Start, s
 
 def test__late_grant_of_a_dead_coordinator__is_ignored(begin: Start) -> None:
     tree = begin()
-    tree.send(tree.root, Grant(number=1, tokens_by_slot={}))
+    tree.send(tree.root, FloatingMemberGrant(number=1, token_by_member={}))
     tree.pass_time(5.0)
     check(tree)
     assert len(tree.spawned) == 3
@@ -213,7 +213,7 @@ def test__late_grant_of_a_dead_coordinator__is_ignored(begin: Start) -> None:
 
 def test__late_message_of_the_root__is_corrected_by_the_next_one(begin: Start) -> None:
     tree = begin()
-    tree.fates[RunningSlotsChanged] = "doubled"
+    tree.fates[RunningMembersChanged] = "doubled"
     tree.processes.exit(tree.member("Cron/1"))
     tree.pass_time(5.0)
     check(tree)

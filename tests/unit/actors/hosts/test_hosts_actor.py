@@ -13,12 +13,12 @@ from thespian.actors import Actor, ActorSystemConventionUpdate
 from thespian.system.simpleSystemBase import PendingSend
 from thespian.system.transport.TCPTransport import TCPTransport
 
-from quaestor_actors.actors.hosts.hosts_actor import GREETING_TIMEOUT_S, LOADS_TIMEOUT_S, HostsActor
+from quaestor_actors.actors.hosts.hosts_actor import HOST_GREETING_TIMEOUT_S, LOADS_REQUEST_TIMEOUT_S, HostsActor
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
 from quaestor_actors.actors.messages.hosts import (
-    EVERY_HOST,
-    HOST_TIMEOUT_S,
+    ALL_HOSTS_WILDCARD,
+    HOST_REPLY_TIMEOUT_S,
     ForwardedRequest,
     HostsReply,
     HostsRequest,
@@ -31,10 +31,14 @@ from quaestor_actors.actors.messages.records import EventsReply, EventsRequest
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.actors.messages.view import HostView, LoadView, TreeView
-from quaestor_actors.core.hosts.membership import FAREWELL_CAPABILITY, HOST_CAPABILITY, ROOT_CAPABILITY
-from quaestor_actors.core.offer_question import CountedCalls, OfferQuestion
+from quaestor_actors.core.hosts.membership import (
+    CLEAN_SHUTDOWN_CAPABILITY,
+    HOST_NAME_CAPABILITY,
+    ROOT_ADDRESS_CAPABILITY,
+)
+from quaestor_actors.core.offer_question import LocationCallCounts, SuccessorOfferQuery
 from quaestor_actors.core.spec import HostSpec
-from quaestor_actors.core.wire_message import PROTOCOL_CAPABILITY, SUPPORTED_PROTOCOL_VERSIONS
+from quaestor_actors.core.wire_message import PROTOCOL_VERSIONS_CAPABILITY, SUPPORTED_PROTOCOL_VERSIONS
 
 NAMES = ("a1", "a2", "a3")
 HOSTS = tuple(HostSpec(name=name, address=f"10.0.0.{name[1]}") for name in NAMES)
@@ -64,7 +68,7 @@ class Root(Actor):  # type: ignore[misc]  # Thespian has no type information
                 self.send(sender, CommandReply(request_id=message.request_id, members=message.selectors, unknown=()))
             case OffersRequest():
                 objections = tuple("withheld" if each.service == self.name else "" for each in message.questions)
-                counted = tuple(CountedCalls(service=service, address=at) for service, at in message.watched)
+                counted = tuple(LocationCallCounts(service=service, address=at) for service, at in message.watched)
                 self.send(sender, OffersReply(request_id=message.request_id, objections=objections, counted=counted))
             case LoadsRequest():
                 # Only the balancers of the other hosts have heard of calls.
@@ -109,11 +113,11 @@ class World:
     def heard(self, name: str, *, there: bool = True, **capabilities: Any) -> None:
         """Have the actor system notify the actor that a host has come or gone."""
         address = TCPTransport.getAddressFromString(f"10.0.0.{name[1]}:7071")
-        said = {HOST_CAPABILITY: name, ROOT_CAPABILITY: self.roots[name], **capabilities}
+        said = {HOST_NAME_CAPABILITY: name, ROOT_ADDRESS_CAPABILITY: self.roots[name], **capabilities}
         self.system.send(self.hosts, ActorSystemConventionUpdate(address, said, there))
         self.settle()
 
-    def ask(self, *asks: tuple[str, Any], patience_s: float = HOST_TIMEOUT_S) -> str:
+    def ask(self, *asks: tuple[str, Any], patience_s: float = HOST_REPLY_TIMEOUT_S) -> str:
         self._requests += 1
         request = HostsRequest(request_id=str(self._requests), asks=asks, patience_s=patience_s)
         external = self.system._base.actorRegistry["System:ExternalRequester"].address
@@ -123,11 +127,13 @@ class World:
 
     def find_objections(self, *services: str) -> tuple[str, ...]:
         """Ask about services. Each host objects to the one with its own name."""
-        request = OffersRequest(request_id="", questions=tuple(OfferQuestion(service=s, address="") for s in services))
+        request = OffersRequest(
+            request_id="", questions=tuple(SuccessorOfferQuery(service=s, address="") for s in services)
+        )
         external = self.system._base.actorRegistry["System:ExternalRequester"].address
         self.system.send(self.hosts, ForwardedRequest(request=request, reply_to=external))
         self.settle()
-        self.pass_time(HOST_TIMEOUT_S)
+        self.pass_time(HOST_REPLY_TIMEOUT_S)
         return [one for one in self.system.heard if isinstance(one, OffersReply)][-1].objections
 
     def ask_loads(self) -> LoadsReply:
@@ -135,7 +141,7 @@ class World:
         request = LoadsRequest(request_id="", addresses=("a1:1",))
         self.system.send(self.hosts, ForwardedRequest(request=request, reply_to=external))
         self.settle()
-        self.pass_time(LOADS_TIMEOUT_S)
+        self.pass_time(LOADS_REQUEST_TIMEOUT_S)
         return [one for one in self.system.heard if isinstance(one, LoadsReply)][-1]
 
     def reply(self, request_id: str) -> HostsReply | None:
@@ -171,7 +177,7 @@ def test__loads__come_from_the_balancers_of_all_hosts_that_answer(world: World) 
 
 
 def test__all_answer__the_reply_comes_at_once(world: World) -> None:
-    views = world.views(world.ask((EVERY_HOST, STATUS)))
+    views = world.views(world.ask((ALL_HOSTS_WILDCARD, STATUS)))
     assert {name: (view.state, view.is_current, view.reason) for name, view in views.items()} == {
         "a1": ("here", True, ""),
         "a2": ("joined", True, ""),
@@ -184,7 +190,7 @@ def test__silent_host__the_reply_comes_after_a_second_with_its_last_answer(world
     said_at = world.system.clock.wall_clock()
     world.pass_time(2.0)
     Root.silent = {"a3"}
-    asked = world.ask((EVERY_HOST, STATUS))
+    asked = world.ask((ALL_HOSTS_WILDCARD, STATUS))
     world.pass_time(0.99)
     assert world.reply(asked) is None
     world.pass_time(0.02)
@@ -197,7 +203,7 @@ def test__silent_host__the_reply_comes_after_a_second_with_its_last_answer(world
 
 def test__silent_host_is_lost_meanwhile__the_reply_comes_at_once(world: World) -> None:
     Root.silent = {"a3"}
-    asked = world.ask((EVERY_HOST, STATUS))
+    asked = world.ask((ALL_HOSTS_WILDCARD, STATUS))
     assert world.reply(asked) is None
     world.heard("a3", there=False)
     views = world.views(asked)
@@ -228,7 +234,7 @@ def test__time_passes__asks_all_hosts_again_and_again(world: World) -> None:
 
 def test__late_answer__is_kept_and_not_sent(world: World) -> None:
     Root.silent = {"a3"}
-    asked = world.ask((EVERY_HOST, STATUS))
+    asked = world.ask((ALL_HOSTS_WILDCARD, STATUS))
     world.pass_time(1.01)
     before = len(world.system.heard)
     world.system.clock.advance(1.0)
@@ -236,13 +242,13 @@ def test__late_answer__is_kept_and_not_sent(world: World) -> None:
     world.system.send(world.hosts, StatusReply(request_id=f"{asked} a3", tree=tree))
     world.settle()
     assert len(world.system.heard) == before
-    again = world.ask((EVERY_HOST, STATUS))
+    again = world.ask((ALL_HOSTS_WILDCARD, STATUS))
     world.pass_time(1.01)
     assert world.views(again)["a3"].tree == tree
 
 
 def test__hosts_come_and_go__is_an_event(world: World) -> None:
-    world.heard("a3", there=False, **{FAREWELL_CAPABILITY: True})
+    world.heard("a3", there=False, **{CLEAN_SHUTDOWN_CAPABILITY: True})
     told = [(one.subject, one.before, one.after, one.reason) for one in events_in(world.folder / "hosts.events")]
     assert told == [
         ("a2", "awaited", "joined", "its actors are at 10.0.0.2:7071"),
@@ -264,9 +270,9 @@ def test__records__are_read_on_request(world: World) -> None:
 
 def test__host_that_speaks_another_version__is_reported_and_gets_no_requests(world: World) -> None:
     world.heard("a3", there=False)
-    world.heard("a3", **{PROTOCOL_CAPABILITY: (7, 8)})
+    world.heard("a3", **{PROTOCOL_VERSIONS_CAPABILITY: (7, 8)})
     Root.asked.clear()
-    views = world.views(world.ask((EVERY_HOST, STATUS)))
+    views = world.views(world.ask((ALL_HOSTS_WILDCARD, STATUS)))
     reason = "speaks versions 7 to 8 of the messages between hosts, this one 1 to 3"
     assert (views["a3"].state, views["a3"].is_current, views["a3"].reason) == ("joined", False, reason)
     assert {name for name, _ in Root.asked} == {"a1", "a2"}
@@ -275,7 +281,7 @@ def test__host_that_speaks_another_version__is_reported_and_gets_no_requests(wor
 
 def test__request_that_takes_long__has_as_much_time_as_it_says(world: World) -> None:
     Root.silent = {"a3"}
-    asked = world.ask((EVERY_HOST, STATUS), patience_s=35.0)
+    asked = world.ask((ALL_HOSTS_WILDCARD, STATUS), patience_s=35.0)
     world.pass_time(34.9)
     assert world.reply(asked) is None
     world.pass_time(0.2)
@@ -292,10 +298,10 @@ def test__request_that_takes_long__has_as_much_time_as_it_says(world: World) -> 
 def test__host_of_the_first_release__gets_no_later_request__and_is_named(
     world: World, request_: ConfigurationRequest | XdsClientsRequest, reason: str
 ) -> None:
-    world.heard("a2", **{PROTOCOL_CAPABILITY: (1, 2)})
+    world.heard("a2", **{PROTOCOL_VERSIONS_CAPABILITY: (1, 2)})
     Root.silent = {"a2"}
     Root.asked.clear()
-    asked = world.ask((EVERY_HOST, request_))
+    asked = world.ask((ALL_HOSTS_WILDCARD, request_))
     world.pass_time(1.01)
     views = world.views(asked)
     assert {name for name, _ in Root.asked} == {"a1", "a2"}
@@ -305,11 +311,11 @@ def test__host_of_the_first_release__gets_no_later_request__and_is_named(
 
 def test__offers__each_other_host_that_is_there_has_to_agree(world: World) -> None:
     for name in ("a2", "a3"):
-        world.heard(name, **{PROTOCOL_CAPABILITY: SUPPORTED_PROTOCOL_VERSIONS})
+        world.heard(name, **{PROTOCOL_VERSIONS_CAPABILITY: SUPPORTED_PROTOCOL_VERSIONS})
     assert world.find_objections("a1", "a2", "a3") == ("", "on a2, withheld", "on a3, withheld")
     Root.silent = {"a3"}
     assert world.find_objections("Web") == ("host a3: does not answer within 1 s",)
-    world.heard("a3", **{PROTOCOL_CAPABILITY: SUPPORTED_PROTOCOL_VERSIONS, ROOT_CAPABILITY: None})
+    world.heard("a3", **{PROTOCOL_VERSIONS_CAPABILITY: SUPPORTED_PROTOCOL_VERSIONS, ROOT_ADDRESS_CAPABILITY: None})
     assert world.find_objections("Web") == ("host a3: its root is being started",)
     world.heard("a3", there=False)
     assert world.find_objections("Web") == ("",)
@@ -317,14 +323,14 @@ def test__offers__each_other_host_that_is_there_has_to_agree(world: World) -> No
 
 @pytest.mark.parametrize("versions", [(1, 2), (7, 8)])
 def test__offers__a_host_that_cannot_answer_is_not_asked(world: World, versions: tuple[int, int]) -> None:
-    world.heard("a2", **{PROTOCOL_CAPABILITY: versions})
+    world.heard("a2", **{PROTOCOL_VERSIONS_CAPABILITY: versions})
     assert world.find_objections("a2") == ("",)
     assert ("a2", "OffersRequest") not in Root.asked
 
 
 def test__offers__the_counted_calls_of_each_host_stay_apart(world: World) -> None:
     for name in ("a2", "a3"):
-        world.heard(name, **{PROTOCOL_CAPABILITY: SUPPORTED_PROTOCOL_VERSIONS})
+        world.heard(name, **{PROTOCOL_VERSIONS_CAPABILITY: SUPPORTED_PROTOCOL_VERSIONS})
     request = OffersRequest(request_id="", questions=(), watched=(("Web", "a1:5001"),))
     external = world.system._base.actorRegistry["System:ExternalRequester"].address
     world.system.send(world.hosts, ForwardedRequest(request=request, reply_to=external))
@@ -336,5 +342,5 @@ def test__offers__the_counted_calls_of_each_host_stay_apart(world: World) -> Non
 def test__offers__a_new_actor_waits_for_the_first_greetings(world: World) -> None:
     restarted = World(world.system, world.folder)
     assert restarted.find_objections("Web") == ("host a2: not heard yet",)
-    restarted.pass_time(GREETING_TIMEOUT_S)
+    restarted.pass_time(HOST_GREETING_TIMEOUT_S)
     assert restarted.find_objections("Web") == ("",)

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from support.appending_process import AppendingProcess
 
-from quaestor_actors.actors.hosts.record_replies import answer_request
+from quaestor_actors.actors.hosts.record_replies import answer_events_or_output_request
 from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, MemberOutput, OutputReply, OutputRequest
 from quaestor_actors.adapters.output.member_output import OutputPosition
-from quaestor_actors.adapters.output.output_file import OutputFile
+from quaestor_actors.adapters.output.output_file import MemberLogFile
 from quaestor_actors.adapters.records.event_log import EventLog
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.operations.periods import UNLIMITED_PERIOD, Period
@@ -22,7 +22,7 @@ AHEAD_S = 3600.0
 
 def test__output_of_a_period__has_the_times_of_the_asking_machine(tmp_path: Path) -> None:
     member = AppendingProcess(tmp_path / "W-1.log")
-    output = OutputFile(tmp_path / "W-1.log", member.id)
+    output = MemberLogFile(tmp_path / "W-1.log", member.id)
     member.says("one")
     output.check_file()
     output.close()
@@ -31,7 +31,7 @@ def test__output_of_a_period__has_the_times_of_the_asking_machine(tmp_path: Path
 
     def found(**period: float) -> MemberOutput:
         request = OutputRequest(request_id="7", selectors=("W/1",), asked_at=now, **period)  # type: ignore[arg-type]  # the fields' types are mixed
-        reply = answer_request(tmp_path, request)
+        reply = answer_events_or_output_request(tmp_path, request)
         assert isinstance(reply, OutputReply)
         return reply.outputs[0]
 
@@ -43,7 +43,7 @@ def test__output_of_a_period__has_the_times_of_the_asking_machine(tmp_path: Path
 def test__events_of_a_period__end_with_it(tmp_path: Path) -> None:
     event = Event(at=0, kind=EventKind.MEMBER, subject="W/1", before=None, after="starting", reason="cluster start")
     EventLog(tmp_path / "W.events").append([event])
-    reply = answer_request(tmp_path, EventsRequest(request_id="7", selectors=(), until=-1.0))
+    reply = answer_events_or_output_request(tmp_path, EventsRequest(request_id="7", selectors=(), until=-1.0))
     assert isinstance(reply, EventsReply)
     assert reply.events == ()
 

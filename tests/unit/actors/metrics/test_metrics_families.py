@@ -11,13 +11,13 @@ from support.listings import TROUBLED, actor
 from quaestor_actors.actors.messages.view import ConfigurationView, HostView, LoadView, TreeView
 from quaestor_actors.actors.metrics.families import BuildInfo, HostMeasurements, build_metric_families
 from quaestor_actors.adapters.machine.host_usage import HostUsage
-from quaestor_actors.adapters.members.session_usage import SessionTotal
+from quaestor_actors.adapters.members.session_usage import SessionUsageTotal
 from quaestor_actors.core.agent.restart_kind import RESTART_KINDS, RestartKind
 from quaestor_actors.core.metrics.counter_files import (
-    DISCOVER_BUCKETS,
-    EMPTY_ANSWERS_SLOT,
-    PROBE_BUCKETS,
-    SLOTS_PER_METHOD,
+    COUNTERS_PER_RPC_METHOD,
+    DISCOVER_LATENCY_BUCKETS,
+    EMPTY_ANSWER_COUNTER_INDEX,
+    PROBE_LATENCY_BUCKETS,
     build_discover_file_name,
     build_probes_file_name,
     build_restarts_file_name,
@@ -93,7 +93,10 @@ def test__series__end_with_their_agent() -> None:
 
 
 def test__probes__are_a_histogram_of_the_agent() -> None:
-    probes = scraped(TROUBLED.tree, Worker__probes={PROBE_BUCKETS.find_slot(0.004): 2.0, PROBE_BUCKETS.sum_slot: 0.008})
+    probes = scraped(
+        TROUBLED.tree,
+        Worker__probes={PROBE_LATENCY_BUCKETS.find_bucket_index(0.004): 2.0, PROBE_LATENCY_BUCKETS.sum_index: 0.008},
+    )
     family = probes["quaestor_probe_duration_seconds"]
     assert value(family, "_count", agent="Worker") == 2
     assert value(family, "_sum", agent="Worker") == 0.008
@@ -105,9 +108,9 @@ def test__discover__by_frontend_and_method() -> None:
     frontends = (actor("balancer", "root"), actor("balancer/2", "root"))
     tree = replace(TROUBLED.tree, actors=(TROUBLED.tree.actors[0], *frontends))
     numbers = {
-        SLOTS_PER_METHOD: 7.0,
-        SLOTS_PER_METHOD + EMPTY_ANSWERS_SLOT: 1.0,
-        SLOTS_PER_METHOD + DISCOVER_BUCKETS.sum_slot: 0.25,
+        COUNTERS_PER_RPC_METHOD: 7.0,
+        COUNTERS_PER_RPC_METHOD + EMPTY_ANSWER_COUNTER_INDEX: 1.0,
+        COUNTERS_PER_RPC_METHOD + DISCOVER_LATENCY_BUCKETS.sum_index: 0.25,
     }
     families = scraped(tree, discover_2=numbers)
     times, empty = families["quaestor_discover_duration_seconds"], families["quaestor_discover_empty"]
@@ -146,8 +149,8 @@ def test__actors__their_restarts_and_the_start() -> None:
 
 
 def test__usage__of_members_and_their_host() -> None:
-    usage = {4121: SessionTotal(cpu_s=12.5, memory_bytes=1000), 1: SessionTotal(cpu_s=1, memory_bytes=1)}
-    machine = HostUsage(cpu_s=99.5, cpus=2, memory_bytes=4000, available_bytes=3000)
+    usage = {4121: SessionUsageTotal(cpu_s=12.5, memory_bytes=1000), 1: SessionUsageTotal(cpu_s=1, memory_bytes=1)}
+    machine = HostUsage(cpu_s=99.5, cpu_count=2, memory_bytes=4000, available_bytes=3000)
     families = scraped(TROUBLED.tree, HostMeasurements(usage=usage, machine=machine))
     assert value(families["quaestor_member_cpu_seconds"], agent="Worker", member="Worker/1") == 12.5
     assert value(families["quaestor_member_memory_bytes"]) == 1000

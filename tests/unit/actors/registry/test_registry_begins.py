@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from support.simple_system import SimpleSystem
 
-from quaestor_actors.actors.messages.registry import AnnounceRegistrations, RegistryReported, StartRegistry
+from quaestor_actors.actors.messages.registry import AnnounceRegistrations, RegistryStatusReported, StartRegistry
 from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.actors.registry.registry_actor import RegistryActor
 from quaestor_actors.adapters.records.lease_file import LeaseFile
@@ -38,7 +38,7 @@ def pass_time(system: SimpleSystem, seconds: float) -> None:
 
 def known_locations(system: SimpleSystem) -> int:
     """Return the number of locations that balancers know."""
-    return [message.view.locations for message in system.heard if isinstance(message, RegistryReported)][-1]
+    return [message.view.locations for message in system.heard if isinstance(message, RegistryStatusReported)][-1]
 
 
 def begin(system: SimpleSystem, folder: Path, announced: int) -> None:

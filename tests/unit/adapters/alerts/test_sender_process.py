@@ -18,9 +18,9 @@ from testbed.ports import free_port
 from testbed.waiting import PATIENCE_S
 
 from quaestor_actors.adapters.alerts import mail, sender_process
-from quaestor_actors.adapters.alerts.outcome import DeliveryOutcome, NotSentError
+from quaestor_actors.adapters.alerts.outcome import AlertNotSentError, DeliveryOutcome
 from quaestor_actors.adapters.alerts.sender_process import DeliveryAttempt
-from quaestor_actors.core.alerts.message import AlertMessage, build_test_message, to_document
+from quaestor_actors.core.alerts.message import AlertMessage, build_test_message, to_receiver_json
 from quaestor_actors.core.spec import MailSpec, ReceiverSpec, WebhookSpec
 
 MESSAGE = build_test_message(cluster="shop", host="a1", at=0.0)
@@ -48,7 +48,7 @@ def test__program__gets_the_message_as_json_and_in_variables(tmp_path: Path) -> 
     begun = DeliveryAttempt(ReceiverSpec(name="r", program=("/bin/sh", "-c", script)), MESSAGE)
     assert select.select([begun.pidfd], [], [], PATIENCE_S)[0]
     assert begun.finish() == DeliveryOutcome()
-    assert json.loads((tmp_path / "document").read_text()) == to_document(MESSAGE)
+    assert json.loads((tmp_path / "document").read_text()) == to_receiver_json(MESSAGE)
     assert (tmp_path / "variables").read_text() == "trigger shop: this is a trial\n"
 
 
@@ -71,7 +71,9 @@ def test__program_that_hangs__is_killed_with_all_that_it_has_started(tmp_path: P
     while not fifo.exists():
         assert not select.select([begun.pidfd], [], [], 0.01)[0]
     with fifo.open("rb") as end_of_sleep:
-        assert begun.finish() == DeliveryOutcome(problem=f"not done within {sender_process.ATTEMPT_TIMEOUT_S:g} s")
+        assert begun.finish() == DeliveryOutcome(
+            problem=f"not done within {sender_process.DELIVERY_ATTEMPT_TIMEOUT_S:g} s"
+        )
         assert end_of_sleep.read() == b""
 
 
@@ -86,7 +88,7 @@ def test__webhook__gets_the_own_document_or_the_filled_body(tmp_path: Path) -> N
         file = secrets(tmp_path, key="k{Text}", url=server.url)
         assert send(ReceiverSpec(name="r", webhook=spec, secrets_file=file)) == DeliveryOutcome()
     own, filled = server.documents
-    assert own == to_document(MESSAGE)
+    assert own == to_receiver_json(MESSAGE)
     text = f'{MESSAGE.summary} "{MESSAGE.reason}"'
     assert filled == {"text": text, "key": "k{Text}", "at": [1, True, None, "{other}"]}
     assert server.headers[1]["Authorization"] == "Bearer k{Text}"
@@ -219,7 +221,7 @@ def test__mail__arrives_with_all_letters_and_no_foreign_headers(tmp_path: Path) 
 
 def to_values(message: AlertMessage) -> dict[str, str]:
     """Return the fields of a message."""
-    return {name: value for name, value in to_document(message).items() if name != "text"}
+    return {name: value for name, value in to_receiver_json(message).items() if name != "text"}
 
 
 def test__mail__that_some_may_not_get__has_arrived_with_a_remark() -> None:
@@ -253,13 +255,13 @@ def test__mail_to_another_machine__needs_tls_and_a_trusted_certificate(
     spec = MailSpec(host="localhost", port=free_port(), sender="a@b", to=("c@d",))
     # The server is on this machine.
     monkeypatch.setattr(mail, "_is_local_server", lambda _server: False)
-    monkeypatch.setattr(mail, "TLS_PORT", spec.port if is_tls_port else 465)
+    monkeypatch.setattr(mail, "SMTP_IMPLICIT_TLS_PORT", spec.port if is_tls_port else 465)
     attempt: Callable[[], None] = lambda: mail.send_mail(spec, MESSAGE, {})  # noqa: E731
     if not is_tls_port:
-        with mailbox(spec.port), pytest.raises(NotSentError, match="STARTTLS extension not supported"):
+        with mailbox(spec.port), pytest.raises(AlertNotSentError, match="STARTTLS extension not supported"):
             attempt()
     with mailbox(spec.port, context=context, is_tls_port=is_tls_port) as server:
-        with pytest.raises(NotSentError, match="CERTIFICATE_VERIFY_FAILED"):
+        with pytest.raises(AlertNotSentError, match="CERTIFICATE_VERIFY_FAILED"):
             attempt()
         monkeypatch.setenv("SSL_CERT_FILE", str(authority.root_file))
         attempt()

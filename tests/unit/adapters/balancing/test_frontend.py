@@ -23,7 +23,7 @@ from support.grpc_servers import NOT_SERVING, SERVING, reserved_port
 from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.balancing import frontend, methods
-from quaestor_actors.adapters.balancing.frontend import MAX_NAME_LENGTH, Frontend, FrontendState
+from quaestor_actors.adapters.balancing.frontend import MAX_SERVICE_NAME_LENGTH, Frontend, FrontendState
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.spec import BalancerSpec, XdsSpec
@@ -160,8 +160,8 @@ def test__unknown_service__is_an_empty_answer(start: Start, rpc: str) -> None:
     ("request_fields", "complaint"),
     [
         ({"max_count": -1}, "max_count"),
-        ({"service_name": "x" * (MAX_NAME_LENGTH + 1)}, "service_name"),
-        ({"scope": "x" * (MAX_NAME_LENGTH + 1)}, "scope"),
+        ({"service_name": "x" * (MAX_SERVICE_NAME_LENGTH + 1)}, "service_name"),
+        ({"scope": "x" * (MAX_SERVICE_NAME_LENGTH + 1)}, "scope"),
     ],
 )
 def test__bad_request__is_refused_without_a_discovery(
@@ -371,7 +371,7 @@ def test__many_requests_before_the_first_view__all_wait_without_a_thread(
     if not is_known:
         # As with a version of gRPC whose own code has changed.
         monkeypatch.setattr(methods, "_GRPC_INTERNALS", None)
-    monkeypatch.setattr(frontend, "FIRST_VIEW_TIMEOUT_S", 60.0)
+    monkeypatch.setattr(frontend, "INITIAL_CHECKS_TIMEOUT_S", 60.0)
     running = start()
     stub = service_discovery_pb2_grpc.ServiceDiscoveryGrpcStub(running.channel())
     threads = threading.active_count()

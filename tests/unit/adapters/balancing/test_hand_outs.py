@@ -63,7 +63,7 @@ def test__report_of_a_client__reaches_the_others_in_parts_that_do_not_replace_ea
     async def pass_on() -> None:
         async with frontends(tmp_path, 2) as (first, second):
             first.exchange.forward_client_report(
-                ClientReport("c", ("", "Wörker"), calls, running, has_caller_errors=True)
+                ClientReport("c", ("", "Wörker"), calls, running, counts_caller_errors=True)
             )
             one, two = await second.next(), await second.next()
         assert (one.client != two.client, two.has_caller_errors) == (True, True)

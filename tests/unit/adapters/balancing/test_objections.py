@@ -13,11 +13,11 @@ from testbed.ports import free_port
 from testbed.waiting import wait_until
 from unit.adapters.plain_servers import AnswerServer
 
-from quaestor_actors.core.balancing.live_view import LiveEntry, LiveView, LocationWithheld, ServiceLocations
-from quaestor_actors.core.balancing.objections import ProtocolViews, find_objection
+from quaestor_actors.core.balancing.live_view import LiveLocation, LiveView, LocationWithheld, ServiceLocations
+from quaestor_actors.core.balancing.objections import PublishedLocations, explain_unsafe_replacement
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import Health
-from quaestor_actors.core.offer_question import OfferQuestion
+from quaestor_actors.core.offer_question import SuccessorOfferQuery
 from quaestor_actors.core.spec import DnsSpec, XdsSpec
 from quaestor_actors.worker import shared_port
 
@@ -28,8 +28,8 @@ def running() -> Iterator[RunningBalancer]:
         yield found
 
 
-def question(new: Registration, old: Registration) -> OfferQuestion:
-    return OfferQuestion(service="Worker", address=new.location.address, replaced=(old.location.address,))
+def question(new: Registration, old: Registration) -> SuccessorOfferQuery:
+    return SuccessorOfferQuery(service="Worker", address=new.location.address, replaced=(old.location.address,))
 
 
 def ask(running: RunningBalancer, new: Registration, old: Registration) -> str:
@@ -92,7 +92,7 @@ def test__last_location_hands_its_port_over__it_stays_offered(running: RunningBa
 
 def view_of(*registrations: Registration) -> LiveView:
     entries = {
-        each.location: LiveEntry(registration=each, health=Health.SERVING, reports_no_load=True)
+        each.location: LiveLocation(registration=each, health=Health.SERVING, reports_no_load=True)
         for each in registrations
     }
     return LiveView(services={("", "Worker"): ServiceLocations().with_all_entries_replaced(entries)})
@@ -101,11 +101,14 @@ def view_of(*registrations: Registration) -> LiveView:
 @pytest.mark.parametrize(("field", "name"), [("is_in_xds", "xDS"), ("has_dns_address", "DNS")])
 def test__location_without_an_ip_address__is_not_offered_yet(field: str, name: str) -> None:
     old, new = registration(1), registration(2)
-    protocols = replace(ProtocolViews(), **{field: old.__eq__})
-    objection = find_objection(view_of(old, new), question(new, old), protocols)
+    protocols = replace(PublishedLocations(), **{field: old.__eq__})
+    objection = explain_unsafe_replacement(view_of(old, new), question(new, old), protocols)
     assert objection == f"does not offer Worker at localhost:2 by {name}: its IP address is not known"
 
 
 def test__change_from_tls__does_not_wait_for_xds_which_waits_for_the_old_location_to_leave() -> None:
     old, new = registration(1, use_tls=True), registration(2)
-    assert find_objection(view_of(old, new), question(new, old), ProtocolViews(is_in_xds=old.__eq__)) == ""
+    assert (
+        explain_unsafe_replacement(view_of(old, new), question(new, old), PublishedLocations(is_in_xds=old.__eq__))
+        == ""
+    )

@@ -99,14 +99,14 @@ def test__no_usable_address__the_next_question_tries_again(monkeypatch: pytest.M
 def test__addresses_that_were_not_used_for_long__are_forgotten(
     server: socket.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(addresses, "FORGET_UNUSED_AFTER_S", 0)
+    monkeypatch.setattr(addresses, "UNUSED_ADDRESS_EXPIRY_S", 0)
 
     async def story() -> int:
         known = AddressResolver()
         with socket.create_server(("127.0.0.1", 0)) as other:
             for each in (server, other):
                 await known.resolve("localhost", port_of(each))
-        return len(known._results)
+        return len(known._lookup_results)
 
     assert asyncio.run(story()) == 1
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from quaestor_actors.adapters.connections.awake_timeout import SLEEP_SLICES, AwakeTimeout, sleep_awake
+from quaestor_actors.adapters.connections.awake_timeout import SLEEP_SLICE_COUNT, AwakeTimeout, sleep_awake
 from quaestor_actors.adapters.health.plain_probes import CommandProbe
 from quaestor_actors.core.member.state import Health
 
@@ -38,9 +38,9 @@ def run(story: Callable[[JumpingLoop], Coroutine[Any, Any, None]]) -> None:
 
 def test__sleep_awake__counts_only_the_time_in_which_the_process_ran() -> None:
     async def story(loop: JumpingLoop) -> None:
-        sleeping = asyncio.create_task(sleep_awake(SLEEP_SLICES * NAP_S))
+        sleeping = asyncio.create_task(sleep_awake(SLEEP_SLICE_COUNT * NAP_S))
         await loop.jump(0.0)
-        for _ in range(SLEEP_SLICES - 1):
+        for _ in range(SLEEP_SLICE_COUNT - 1):
             await loop.jump(NAP_S)
         await loop.jump(1000 * NAP_S)
         assert not sleeping.done(), "the machine slept"
@@ -53,14 +53,14 @@ def test__sleep_awake__counts_only_the_time_in_which_the_process_ran() -> None:
 def test__awake_timeout__cancels_a_block_that_takes_too_long() -> None:
     async def story(loop: JumpingLoop) -> None:
         async def wait_for_ever() -> None:
-            async with AwakeTimeout(SLEEP_SLICES * NAP_S):
+            async with AwakeTimeout(SLEEP_SLICE_COUNT * NAP_S):
                 await asyncio.Event().wait()
 
         waiting = asyncio.create_task(wait_for_ever())
         await loop.jump(0.0)
         await loop.jump(1000 * NAP_S)
         assert not waiting.done()
-        for _ in range(SLEEP_SLICES):
+        for _ in range(SLEEP_SLICE_COUNT):
             await loop.jump(NAP_S)
         with pytest.raises(TimeoutError):
             await waiting
@@ -70,11 +70,11 @@ def test__awake_timeout__cancels_a_block_that_takes_too_long() -> None:
 
 def test__awake_timeout__ends_with_the_block_or_earlier() -> None:
     async def story(loop: JumpingLoop) -> None:
-        async with AwakeTimeout(SLEEP_SLICES * NAP_S):
+        async with AwakeTimeout(SLEEP_SLICE_COUNT * NAP_S):
             pass
-        async with AwakeTimeout(SLEEP_SLICES * NAP_S) as patience:
+        async with AwakeTimeout(SLEEP_SLICE_COUNT * NAP_S) as patience:
             patience.end()
-            for _ in range(2 * SLEEP_SLICES):
+            for _ in range(2 * SLEEP_SLICE_COUNT):
                 await loop.jump(NAP_S)
 
     run(story)
@@ -83,11 +83,11 @@ def test__awake_timeout__ends_with_the_block_or_earlier() -> None:
 def test__command_probe__has_its_full_time_although_the_machine_slept() -> None:
     async def story(loop: JumpingLoop) -> None:
         probe = CommandProbe("sleep 600", host_name="localhost", port=None, environment={}, working_directory=None)
-        checking = asyncio.create_task(probe.run_check(timeout_s=SLEEP_SLICES * NAP_S))
+        checking = asyncio.create_task(probe.run_check(timeout_s=SLEEP_SLICE_COUNT * NAP_S))
         await loop.jump(0.0)
         await loop.jump(1000 * NAP_S)
         assert not checking.done()
-        for _ in range(SLEEP_SLICES):
+        for _ in range(SLEEP_SLICE_COUNT):
             await loop.jump(NAP_S)
         assert (await checking).health is Health.TIMEOUT
 

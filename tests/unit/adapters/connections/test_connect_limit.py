@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from quaestor_actors.adapters.connections.server_connection import ConnectLimit
+from quaestor_actors.adapters.connections.server_connection import ConcurrentConnectLimiter
 
 Enter = Callable[[str, int], asyncio.Task[None]]
 
@@ -18,11 +18,11 @@ async def settle() -> None:
         await asyncio.sleep(0)
 
 
-def story(tell: Callable[[ConnectLimit, Enter, list[str]], Awaitable[None]], *, limit: int) -> None:
+def story(tell: Callable[[ConcurrentConnectLimiter, Enter, list[str]], Awaitable[None]], *, limit: int) -> None:
     """Run a story with a limit, a function that enters it, and the list of the names that have entered."""
 
     async def run() -> None:
-        connect_limit = ConnectLimit(limit)
+        connect_limit = ConcurrentConnectLimiter(limit)
         inside: list[str] = []
 
         async def go_in(name: str, size: int) -> None:
@@ -35,7 +35,7 @@ def story(tell: Callable[[ConnectLimit, Enter, list[str]], Awaitable[None]], *, 
 
 
 def test__limit_of_two__the_third_waits_until_one_leaves() -> None:
-    async def tell(connect_limit: ConnectLimit, enter: Enter, inside: list[str]) -> None:
+    async def tell(connect_limit: ConcurrentConnectLimiter, enter: Enter, inside: list[str]) -> None:
         tasks = [enter(name, 1) for name in ("one", "two", "three")]
         await settle()
         assert inside == ["one", "two"]
@@ -47,7 +47,7 @@ def test__limit_of_two__the_third_waits_until_one_leaves() -> None:
 
 
 def test__larger_than_the_limit__enters_alone_and_is_not_overtaken() -> None:
-    async def tell(connect_limit: ConnectLimit, enter: Enter, inside: list[str]) -> None:
+    async def tell(connect_limit: ConcurrentConnectLimiter, enter: Enter, inside: list[str]) -> None:
         tasks = [enter("small", 1), enter("large", 5), enter("late", 1)]
         await settle()
         assert inside == ["small"]
@@ -62,7 +62,7 @@ def test__larger_than_the_limit__enters_alone_and_is_not_overtaken() -> None:
 
 
 def test__cancelled_while_waiting__occupies_nothing() -> None:
-    async def tell(connect_limit: ConnectLimit, enter: Enter, inside: list[str]) -> None:
+    async def tell(connect_limit: ConcurrentConnectLimiter, enter: Enter, inside: list[str]) -> None:
         first, cancelled, last = enter("first", 1), enter("cancelled", 1), enter("last", 1)
         await settle()
         cancelled.cancel()
@@ -76,7 +76,7 @@ def test__cancelled_while_waiting__occupies_nothing() -> None:
 
 
 def test__cancelled_just_after_entering__lets_the_next_one_enter() -> None:
-    async def tell(connect_limit: ConnectLimit, enter: Enter, inside: list[str]) -> None:
+    async def tell(connect_limit: ConcurrentConnectLimiter, enter: Enter, inside: list[str]) -> None:
         first, cancelled, last = enter("first", 1), enter("cancelled", 1), enter("last", 1)
         await settle()
         connect_limit.release(1)

@@ -32,7 +32,7 @@ from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.process_id import ProcessId
 
-TIMING = HealthTiming(response_timeout_s=20.0, heartbeat_interval_s=600.0, check_interval_s=600.0)
+TIMING = HealthTiming(response_timeout_s=20.0, heartbeat_interval_s=600.0, poll_interval_s=600.0)
 
 NOBODY = 65534
 

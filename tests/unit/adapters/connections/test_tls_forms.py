@@ -22,7 +22,7 @@ from quaestor_actors.adapters.connections.tls import (
     load_server_certificate,
 )
 from quaestor_actors.core.spec import BalancerSpec
-from quaestor_actors.util.pem import PemProblem, UnusablePemError, parse_ca_bundle, parse_certified_key
+from quaestor_actors.util.pem import PemProblem, UnusablePemError, parse_ca_bundle, parse_certificate_with_key
 
 DEADLINE_S = 10.0
 
@@ -73,11 +73,11 @@ def test__keys_of_every_kind__are_found_among_other_blocks(
     secret = key.private_bytes(Encoding.PEM, kind, NoEncryption())
     # `openssl ecparam -genkey` writes the curve first.
     parameters = b"-----BEGIN EC PARAMETERS-----\nBggqhkjOPQMBBw==\n-----END EC PARAMETERS-----\n"
-    identity = parse_certified_key(certificate, parameters + secret)
+    identity = parse_certificate_with_key(certificate, parameters + secret)
     assert identity.key == private_pem(key)
     assert identity.chain == certificate
     der = key.private_bytes(Encoding.DER, kind, NoEncryption())
-    assert parse_certified_key(ssl.PEM_cert_to_DER_cert(certificate.decode()), der) == identity
+    assert parse_certificate_with_key(ssl.PEM_cert_to_DER_cert(certificate.decode()), der) == identity
     assert b"PRIVATE" not in repr(identity).encode()
 
 
@@ -86,7 +86,7 @@ def test__chain_in_another_order__is_sorted_to_begin_with_the_server_s_certifica
 ) -> None:
     certificate, key = (Path(file).read_bytes() for file in ours.issue("localhost"))
     other = Authority(tmp_path, file_name="other.pem").root_pem
-    identity = parse_certified_key(other + ours.root_pem + certificate + certificate, key)
+    identity = parse_certificate_with_key(other + ours.root_pem + certificate + certificate, key)
     assert x509.load_pem_x509_certificates(identity.chain)[0] == identity.certificate
     assert identity.chain == certificate + other + ours.root_pem
 
@@ -104,7 +104,7 @@ def test__half_of_a_file__is_refused(ours: Authority) -> None:
     whole = certificate + ours.root_pem
     for end in (len(certificate) + 40, len(whole) - 10):
         with pytest.raises(UnusablePemError) as caught:
-            parse_certified_key(whole[:end], key)
+            parse_certificate_with_key(whole[:end], key)
         assert caught.value.problem is PemProblem.NO_CERTIFICATE
         with pytest.raises(ValueError, match="without an end"):
             parse_ca_bundle(whole[:end])
@@ -116,5 +116,5 @@ def test__key_with_a_password__does_not_count_as_a_key(ours: Authority) -> None:
     old_form = b"-----BEGIN EC PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\nAAAA\n"
     for secret in (private_pem(key, password=b"open sesame"), old_form + b"-----END EC PRIVATE KEY-----\n"):
         with pytest.raises(UnusablePemError) as caught:
-            parse_certified_key(certificate + secret, certificate + secret)
+            parse_certificate_with_key(certificate + secret, certificate + secret)
         assert caught.value.problem is PemProblem.NO_KEY

@@ -16,7 +16,11 @@ from support.certificates import Authority
 
 from quaestor_actors.adapters.balancing.frontend import Frontend
 from quaestor_actors.adapters.connections.event_loop import LoopThread
-from quaestor_actors.adapters.connections.tls import CERTIFICATE_SWAP_DELAY_S, FILE_CHECK_INTERVAL_S, ServerCertificate
+from quaestor_actors.adapters.connections.tls import (
+    CERTIFICATE_SWAP_DELAY_S,
+    TLS_FILE_CHECK_INTERVAL_S,
+    ServerCertificate,
+)
 from quaestor_actors.core.spec import BalancerSpec
 
 DEADLINE_S = 10.0
@@ -71,7 +75,7 @@ def test__each_port__gets_each_certificate_once(authority: Authority, told: list
     assert one() is None
     assert other() is None
     renew(authority, files)
-    clock.now += FILE_CHECK_INTERVAL_S
+    clock.now += TLS_FILE_CHECK_INTERVAL_S
     new = one()
     assert new is not None
     assert one() is None
@@ -85,7 +89,7 @@ def test__new_certificate__connections_that_have_just_begun_can_finish(authority
     files, clock = authority.issue("localhost"), Clock()
     ServerCertificate(*files, roots=None, clock=clock).create_port_credentials()
     renew(authority, files)
-    clock.now += FILE_CHECK_INTERVAL_S
+    clock.now += TLS_FILE_CHECK_INTERVAL_S
     began_at = time.monotonic()
     assert told[0]() is not None
     assert time.monotonic() - began_at >= CERTIFICATE_SWAP_DELAY_S
@@ -124,7 +128,7 @@ def renewed(authority: Authority) -> Iterator[tuple[int, tuple[str, str]]]:
 def test__many_clients_connect_during_renewals__all_succeed(
     authority: Authority, renewed: tuple[int, tuple[str, str]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("quaestor_actors.adapters.connections.tls.FILE_CHECK_INTERVAL_S", 0.0)
+    monkeypatch.setattr("quaestor_actors.adapters.connections.tls.TLS_FILE_CHECK_INTERVAL_S", 0.0)
     port, files = renewed
 
     def connect_often(_client: int) -> None:

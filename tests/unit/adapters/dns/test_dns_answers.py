@@ -54,7 +54,7 @@ class Answered:
     def send(self, question: bytes, *, is_udp: bool = True, is_open: bool = True) -> bytes | None:
         async def answer() -> bytes | None:
             if is_open:
-                self.answers.open()
+                self.answers.start_serving()
             return await self.answers.answer(question, is_udp=is_udp)
 
         return asyncio.run(answer())
@@ -188,7 +188,7 @@ def test__no_host_name_has_an_address__the_client_hears_why_and_may_ask_again() 
 
 
 def test__first_view_is_late__the_question_waits_and_fails(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(answers, "FIRST_VIEW_TIMEOUT_S", 0.001)
+    monkeypatch.setattr(answers, "INITIAL_CHECKS_TIMEOUT_S", 0.001)
     question = dns.message.make_query("Worker.quaestor", "A", use_edns=0).to_wire()
     found = dns.message.from_wire(Answered(is_informed=False).send(question, is_open=False) or b"")
     assert found.rcode() == dns.rcode.SERVFAIL

@@ -231,7 +231,7 @@ def test__host_is_not_of_this_machine__the_error_says_so(host: str, reason: str)
 
 
 def test__too_many_connections__further_ones_are_closed(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(server, "MAX_CONNECTIONS", 1)
+    monkeypatch.setattr(server, "MAX_TCP_CONNECTIONS", 1)
     monkeypatch.setattr(server, "IDLE_TIMEOUT_S", 10 * DEADLINE_S)
     asked = start()
     question = dns.message.make_query("quaestor", "SOA")
@@ -248,7 +248,7 @@ def test__too_many_connections__further_ones_are_closed(start: Start, monkeypatc
 
 
 def test__too_many_waiting_questions__further_ones_are_dropped(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(server, "MAX_PENDING_UDP_QUESTIONS", 1)
+    monkeypatch.setattr(server, "MAX_PENDING_UDP_QUERIES", 1)
     asked = start()
     first, dropped, later = (dns.message.make_query("Worker.quaestor", "SRV", id=each).to_wire() for each in range(3))
     with socket.socket(type=socket.SOCK_DGRAM) as client:

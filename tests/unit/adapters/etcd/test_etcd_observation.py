@@ -15,7 +15,7 @@ from testbed.etcd import run_etcd
 from testbed.ports import free_port
 
 from quaestor_actors.adapters.etcd.observation import observe_etcd
-from quaestor_actors.core.etcd.space import SpaceRules, describe_shortage
+from quaestor_actors.core.etcd.space import EtcdQuotaSettings, describe_space_warning
 from quaestor_actors.core.location import ClientTls
 
 QUOTA = 1 << 20
@@ -42,10 +42,10 @@ async def test__an_etcd_fills_up__a_warning_comes_before_the_alarm(tmp_path: Pat
         for number in range(2 * QUOTA // VALUE_BYTES):
             with suppress(subprocess.CalledProcessError):
                 etcd.ctl("put", f"key{number}", "x" * VALUE_BYTES)
-            addresses, space = await observe_etcd(store, SpaceRules())
+            addresses, space = await observe_etcd(store, EtcdQuotaSettings())
             assert space is not None
             assert (addresses, space.quota_bytes) == ((), QUOTA)
-            seen.append((describe_shortage(space, is_managed=False) is not None, space.has_alarm))
+            seen.append((describe_space_warning(space, is_managed=False) is not None, space.has_alarm))
             if space.has_alarm:
                 break
         assert list(dict.fromkeys(seen)) == [(False, False), (True, False), (True, True)]
@@ -68,7 +68,7 @@ async def test__ports_beyond_loopback__are_open_until_they_ask_for_a_login(tmp_p
         assert (await observe_etcd(store, None))[0] == (peers,)
         # Without a login, the metrics still have the sizes.
         (tmp_path / "password").write_text("wrong")
-        assert (await observe_etcd(store, SpaceRules()))[1] is not None
+        assert (await observe_etcd(store, EtcdQuotaSettings()))[1] is not None
 
 
 @pytest.mark.parametrize("needs_certificate", [True, False])
@@ -93,6 +93,6 @@ async def test__tls__protects_only_with_client_certificates(
             ca_certificate_file=authority.root_file, client_certificate=certificate, client_private_key_file=key
         )
         store = etcd.spec(use_tls=True, tls=tls)
-        addresses, space = await observe_etcd(store, SpaceRules())
+        addresses, space = await observe_etcd(store, EtcdQuotaSettings())
         assert space is not None
         assert (len(addresses), space.quota_bytes) == (0 if needs_certificate else 2, QUOTA)

@@ -13,8 +13,8 @@ from testbed.etcd import program, run_etcd
 from testbed.etcd_programs import install
 from testbed.waiting import wait_until
 
-from quaestor_actors.adapters.etcd.program import choose_etcd, inspect_data
-from quaestor_actors.core.etcd.choice import NoEtcdError
+from quaestor_actors.adapters.etcd.program import choose_etcd, inspect_data_directory
+from quaestor_actors.core.etcd.choice import NoSuitableEtcdError
 from quaestor_actors.util.etcd_program import detect_etcd_version
 
 
@@ -68,19 +68,19 @@ def test__an_older_etcd_and_a_jump_are_refused_whatever_the_user_asks(
 ) -> None:
     named = install(tmp_path / "bin", "3.5.21") if is_named else None
     (tmp_path / "upgrade-to-3.5").touch()
-    with pytest.raises(NoEtcdError, match=remedy):
+    with pytest.raises(NoSuitableEtcdError, match=remedy):
         choose_etcd(tmp_path, search_path="", named=named, joins=data)
 
 
 def test__the_command_of_the_refusal_moves_the_data_and_can_be_withdrawn(tmp_path: Path) -> None:
     data = tmp_path / "my data"
-    with pytest.raises(NoEtcdError, match=r"is of etcd 3\.4, and .* is 3\.5\.1") as refusal:
+    with pytest.raises(NoSuitableEtcdError, match=r"is of etcd 3\.4, and .* is 3\.5\.1") as refusal:
         choose_etcd(data, search_path="", joins=(3, 4))
     subprocess.run(["sh", "-c", str(refusal.value).partition("for good: ")[2]], check=True)
     search_path = install_all(tmp_path, "3.4.23")
-    assert choose_etcd(data, search_path=search_path, joins=(3, 4)).minor == (3, 5)
+    assert choose_etcd(data, search_path=search_path, joins=(3, 4)).minor_version == (3, 5)
     (data / "upgrade-to-3.5").unlink()
-    assert choose_etcd(data, search_path=search_path, joins=(3, 4)).minor == (3, 4)
+    assert choose_etcd(data, search_path=search_path, joins=(3, 4)).minor_version == (3, 4)
 
 
 @pytest.mark.parametrize(("has_run", "chosen"), [(True, (3, 6)), (False, (3, 5))])
@@ -91,7 +91,7 @@ def test__only_a_founder_keeps_its_etcd_in_a_cluster_with_older_members(
     choose_etcd(tmp_path / "data", search_path=search_path)
     if has_run:
         (tmp_path / "data" / "member").mkdir()
-    assert choose_etcd(tmp_path / "data", search_path=search_path, joins=(3, 5)).minor == chosen
+    assert choose_etcd(tmp_path / "data", search_path=search_path, joins=(3, 5)).minor_version == chosen
 
 
 def test__the_etcd_of_the_last_start_is_found_with_another_search_path(tmp_path: Path) -> None:
@@ -113,7 +113,7 @@ def test__naming_a_newer_etcd_moves_the_data_and_an_upgrade_in_its_place_does_no
     assert start(install(tmp_path / "usr", "3.5.16")) == (3, 5, 16)
     assert start(install(tmp_path / "usr", "3.5.21")) == (3, 5, 21)
     for _ in range(2):
-        with pytest.raises(NoEtcdError, match=r"upgrade-to-3\.6"):
+        with pytest.raises(NoSuitableEtcdError, match=r"upgrade-to-3\.6"):
             start(install(tmp_path / "usr", "3.6.4"))
     for _ in range(2):
         assert start(install(tmp_path / "opt", "3.6.4")) == (3, 6, 4)
@@ -124,11 +124,11 @@ def test__a_program_without_a_version_opens_data_only_if_it_is_named_and_never_h
         return choose_etcd(tmp_path / "data", search_path=str(tmp_path / "usr"), named=named, joins=(3, 6)).version
 
     script = install(tmp_path / "usr", "unknown")
-    with pytest.raises(NoEtcdError, match="unknown version"):
+    with pytest.raises(NoSuitableEtcdError, match="unknown version"):
         start(None)
     assert start(script) == start(script) == ()
     assert start(install(tmp_path / "usr", "3.6.4")) == (3, 6, 4)
-    with pytest.raises(NoEtcdError, match="unknown version"):
+    with pytest.raises(NoSuitableEtcdError, match="unknown version"):
         start(install(tmp_path / "usr", "unknown"))
 
 
@@ -143,7 +143,7 @@ def test__data_of_an_older_etcd_moves_whole_at_the_users_request_and_never_back(
         node.process.terminate()
         node.process.wait()
         data = node.plan.folder / "data"
-        with pytest.raises(NoEtcdError, match=r"upgrade-to-3\.5"):
+        with pytest.raises(NoSuitableEtcdError, match=r"upgrade-to-3\.5"):
             choose_etcd(data, search_path="")
         assert choose_etcd(data, search_path=str(older.parent)).path == str(older)
         (data / "upgrade-to-3.5").touch()
@@ -151,8 +151,8 @@ def test__data_of_an_older_etcd_moves_whole_at_the_users_request_and_never_back(
         node.process = subprocess.Popen([newer.path, *node.plan.command[1:]])
         node.expect_ready()
         assert etcd.ctl("get", "key", "--print-value-only") == "value\n"
-        wait_until(lambda: inspect_data(data).minor == (3, 5), what="the data to move")
-    with pytest.raises(NoEtcdError, match="an older etcd cannot open it"):
+        wait_until(lambda: inspect_data_directory(data).minor_version == (3, 5), what="the data to move")
+    with pytest.raises(NoSuitableEtcdError, match="an older etcd cannot open it"):
         choose_etcd(data, search_path="", named=str(older))
 
 
@@ -163,14 +163,14 @@ def test__the_version_of_data_is_read_from_the_log_and_from_the_database(tmp_pat
         # The request with which etcd sets its version.
         etcd.ctl("put", "key", '\x12\x03PUT\x1a\x0a/0/version"\x053.9.0')
         data = node.plan.folder / "data"
-        assert inspect_data(data).minor == minor
+        assert inspect_data_directory(data).minor_version == minor
         node.process.terminate()
         node.process.wait()
     database = data / "member" / "snap" / "db"
     whole = database.read_bytes()
     for damaged in (b"", whole[:9000], whole[:8192] + b"\xff" * len(whole), whole[:8192] + b"\1\0" * len(whole)):
         database.write_bytes(damaged)
-        assert inspect_data(data).minor == minor
+        assert inspect_data_directory(data).minor_version == minor
     database.write_bytes(whole)
     shutil.rmtree(data / "member" / "wal")
-    assert inspect_data(data).minor == minor
+    assert inspect_data_directory(data).minor_version == minor

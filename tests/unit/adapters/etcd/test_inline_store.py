@@ -8,17 +8,17 @@ from quaestor_actors.adapters.etcd.inline_store import InlineStoreRunner
 from quaestor_actors.adapters.etcd.memory import MemoryStore
 from quaestor_actors.core.store import Deleted, KeyValue
 from quaestor_actors.core.store_requests import (
-    FollowingFailed,
     GrantLease,
     KeepLeaseAlive,
     KeyChangesReceived,
     KeysListed,
+    KeyWriteSucceeded,
+    LeaseConfirmed,
     LeaseGone,
-    LeaseHeld,
     ListAllKeys,
+    ListOrWatchFailed,
     RevokeLease,
     WatchKeys,
-    WriteDone,
     WriteKeys,
 )
 
@@ -34,7 +34,7 @@ def test__each_request__is_answered_when_the_call_returns() -> None:
     store = InlineStoreRunner(MemoryStore(), prefix="s/", on_event=events.append, on_crash=events.append)
     store.start()
     (held,) = answers_to(GrantLease(ttl_s=10.0))
-    assert isinstance(held, LeaseHeld)
+    assert isinstance(held, LeaseConfirmed)
     assert answers_to(KeepLeaseAlive(lease=held.lease)) == [held]
     (listed,) = answers_to(ListAllKeys(number=1))
     assert isinstance(listed, KeysListed)
@@ -42,7 +42,7 @@ def test__each_request__is_answered_when_the_call_returns() -> None:
     assert isinstance(begun, KeyChangesReceived)
     for number in range(3):
         done, told = answers_to(WriteKeys(lease=held.lease, puts=((f"s/{number}", "v"),), removals=()))
-        assert isinstance(done, WriteDone)
+        assert isinstance(done, KeyWriteSucceeded)
         assert isinstance(told, KeyChangesReceived)
         assert [type(each) for each in told.batch.events] == [KeyValue]
     (told,) = answers_to(RevokeLease(lease=held.lease))
@@ -51,4 +51,4 @@ def test__each_request__is_answered_when_the_call_returns() -> None:
     events.clear()
     store.stop()
     store.stop()
-    assert not [each for each in events if not isinstance(each, FollowingFailed)]
+    assert not [each for each in events if not isinstance(each, ListOrWatchFailed)]

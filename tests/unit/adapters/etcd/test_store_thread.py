@@ -19,36 +19,36 @@ from quaestor_actors.core.registry.registrar_state import Event
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import Deleted, HasRevision, KeyValue, Put, Store
 from quaestor_actors.core.store_requests import (
-    ChangeFailed,
     ChangeStore,
-    FollowingFailed,
     GrantLease,
     KeepLeaseAlive,
     KeyChangesReceived,
     KeysListed,
-    LeaseFailed,
+    KeyWriteFailed,
+    KeyWriteSucceeded,
+    LeaseConfirmed,
     LeaseGone,
-    LeaseHeld,
+    LeaseRequestFailed,
     ListAllKeys,
+    ListOrWatchFailed,
     RevokeLease,
-    StoreChanged,
+    TransactionFailed,
+    TransactionFinished,
     WatchKeys,
-    WriteDone,
-    WriteFailed,
     WriteKeys,
 )
 
 WAIT_S = 10.0
 OWNER = LeaseOwner(cluster="hello", host="a1", pid=17)
 
-E = TypeVar("E", bound=Event | StoreChanged | ChangeFailed)
+E = TypeVar("E", bound=Event | TransactionFinished | TransactionFailed)
 
 
 class Story:
     """A store thread and its events."""
 
     def __init__(self, *stores: Store, owner: LeaseOwner | None = OWNER) -> None:
-        self.events: queue.Queue[Event | StoreChanged | ChangeFailed | BaseException] = queue.Queue()
+        self.events: queue.Queue[Event | TransactionFinished | TransactionFailed | BaseException] = queue.Queue()
         put = self.events.put
         self.thread = StoreThread(stores, prefix="services/", owner=owner, on_event=put, on_crash=put)
 
@@ -60,15 +60,15 @@ class Story:
 
     def grant(self) -> int:
         self.thread.perform(GrantLease(ttl_s=10))
-        return self.next_event(LeaseHeld).lease
+        return self.next_event(LeaseConfirmed).lease
 
     def list(self, number: int = 1) -> dict[str, KeyValue]:
         self.thread.perform(ListAllKeys(number=number))
         return {entry.key: entry for entry in self.next_event(KeysListed).listing.entries}
 
-    def write(self, lease: int, *keys: str) -> WriteDone:
+    def write(self, lease: int, *keys: str) -> KeyWriteSucceeded:
         self.thread.perform(WriteKeys(lease=lease, puts=tuple((key, "Worker") for key in keys), removals=()))
-        return self.next_event(WriteDone)
+        return self.next_event(KeyWriteSucceeded)
 
 
 @contextmanager
@@ -94,7 +94,7 @@ def test__lease__is_granted_with_its_owners_record__kept_alive__and_revoked() ->
         assert (owner_record.parse_owner_key(record.key), owner_record.decode_owner(record.value)) == (lease, OWNER)
         assert record.lease == lease
         story.thread.perform(KeepLeaseAlive(lease=lease))
-        assert story.next_event(LeaseHeld).lease == lease
+        assert story.next_event(LeaseConfirmed).lease == lease
         story.thread.perform(RevokeLease(lease=lease))
         story.thread.perform(KeepLeaseAlive(lease=lease))
         assert story.next_event(LeaseGone).lease == lease
@@ -104,7 +104,7 @@ def test__written_keys__are_listed() -> None:
     with running(MemoryStore()) as story:
         lease = story.grant()
         done = story.write(lease, "services/a", "services/b")
-        assert done == WriteDone(
+        assert done == KeyWriteSucceeded(
             lease=lease, put_keys=("services/a", "services/b"), revision=done.revision, removed_keys=()
         )
         found = story.list()
@@ -122,14 +122,14 @@ def test__removal__spares_keys_under_another_lease() -> None:
         story.write(other, "services/b")
         removals = tuple((key, lease) for key in ("services/a", "services/b", "services/c", "services/gone"))
         story.thread.perform(WriteKeys(lease=lease, puts=(), removals=removals))
-        assert story.next_event(WriteDone).removed_keys == tuple(key for key, _ in removals)
+        assert story.next_event(KeyWriteSucceeded).removed_keys == tuple(key for key, _ in removals)
         assert set(story.list()) == {"services/b"}
 
 
 def test__write_under_an_ended_lease__reports_the_lease() -> None:
     with running(MemoryStore()) as story:
         story.thread.perform(WriteKeys(lease=4711, puts=(("services/a", "x"),), removals=()))
-        failed = story.next_event(WriteFailed)
+        failed = story.next_event(KeyWriteFailed)
         assert (failed.keys, failed.expired_lease) == (("services/a",), 4711)
 
 
@@ -142,11 +142,11 @@ def test__change__is_made_if_its_conditions_hold() -> None:
             conditions=(HasRevision(key="services/a", mod_revision=0),),
         )
         story.thread.perform(change)
-        made = story.next_event(StoreChanged)
+        made = story.next_event(TransactionFinished)
         assert (made.number, made.has_succeeded) == (1, True)
         assert story.list()["services/a"].mod_revision == made.revision
         story.thread.perform(change)
-        assert not story.next_event(StoreChanged).has_succeeded
+        assert not story.next_event(TransactionFinished).has_succeeded
 
 
 def test__change_with_a_put_under_an_ended_lease__fails() -> None:
@@ -154,7 +154,7 @@ def test__change_with_a_put_under_an_ended_lease__fails() -> None:
         story.thread.perform(
             ChangeStore(number=7, operations=(Put(key="services/a", value="x", lease=4711),), conditions=())
         )
-        assert story.next_event(ChangeFailed).number == 7
+        assert story.next_event(TransactionFailed).number == 7
         assert not story.list()
 
 
@@ -192,14 +192,14 @@ def test__watch_from_a_compacted_revision__reports_that() -> None:
 
         story.thread._loop.call(compact()).result()
         story.thread.perform(WatchKeys(number=3, from_revision=1))
-        failed = story.next_event(FollowingFailed)
+        failed = story.next_event(ListOrWatchFailed)
         assert (failed.number, failed.is_compacted) == (3, True)
 
 
 def test__store_that_never_answers__is_left_for_the_next_one() -> None:
     with running(dead_etcd(), MemoryStore()) as story:
         story.thread.perform(ListAllKeys(number=1))
-        failed = story.next_event(FollowingFailed)
+        failed = story.next_event(ListOrWatchFailed)
         assert (failed.number, failed.is_compacted, failed.is_refused) == (1, False, False)
         assert "no connection to 127.0.0.1:" in failed.reason
         story.grant()
@@ -209,12 +209,12 @@ def test__store_that_never_answers__is_left_for_the_next_one() -> None:
 def test__every_failed_request__has_a_reason() -> None:
     with running(dead_etcd()) as story:
         story.thread.perform(GrantLease(ttl_s=10))
-        assert "no connection" in story.next_event(LeaseFailed).reason
+        assert "no connection" in story.next_event(LeaseRequestFailed).reason
         story.thread.perform(KeepLeaseAlive(lease=1))
-        assert "no connection" in story.next_event(LeaseFailed).reason
+        assert "no connection" in story.next_event(LeaseRequestFailed).reason
         story.thread.perform(WatchKeys(number=1, from_revision=1))
-        assert "no connection" in story.next_event(FollowingFailed).reason
+        assert "no connection" in story.next_event(ListOrWatchFailed).reason
         story.thread.perform(WriteKeys(lease=1, puts=(("services/a", "x"),), removals=()))
-        assert "no connection" in story.next_event(WriteFailed).reason
+        assert "no connection" in story.next_event(KeyWriteFailed).reason
         story.thread.perform(ChangeStore(number=1, operations=(Put(key="services/a", value="x"),), conditions=()))
-        assert "no connection" in story.next_event(ChangeFailed).reason
+        assert "no connection" in story.next_event(TransactionFailed).reason

@@ -21,10 +21,10 @@ from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.server_connection import ServerTarget
 from quaestor_actors.adapters.health import idleness
 from quaestor_actors.adapters.health.grpc_health import HealthReport, HealthTarget, HealthTiming, HealthWatch
-from quaestor_actors.adapters.health.idleness import IdlenessWatch, IdleTarget
+from quaestor_actors.adapters.health.idleness import IdlenessPoller, IdlenessTarget
 from quaestor_actors.core.member.state import Health
 
-EAGER = HealthTiming(response_timeout_s=0.4, heartbeat_interval_s=0.1, check_interval_s=0.1)
+EAGER = HealthTiming(response_timeout_s=0.4, heartbeat_interval_s=0.1, poll_interval_s=0.1)
 
 
 class Watched:
@@ -162,9 +162,9 @@ def test__server_is_too_busy_to_report_its_load__is_not_idle(
     loop.start()
     with pool_server(port, "--load"), closing(Watched(port, tmp_path / "done")) as watched:
         requests = watched.begin(2)
-        watch = IdlenessWatch[str](loop=loop, on_idle=lambda _key, detail: heard(detail))
+        watch = IdlenessPoller[str](loop=loop, on_idle=lambda _key, detail: heard(detail))
         wait_until(watched.all_threads_work, what="the requests to begin")
-        target = IdleTarget(address=f"localhost:{port}", service_names=("Pool",))
+        target = IdlenessTarget(address=f"localhost:{port}", service_names=("Pool",))
         loop.post(lambda: watch.add("one", target))
         wait_until(lambda: len(looks) > 1, what="questions that are not answered")
         assert heard.items == []

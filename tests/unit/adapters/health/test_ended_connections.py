@@ -22,7 +22,7 @@ from quaestor_actors.adapters.health.grpc_health import HealthReport, HealthTarg
 from quaestor_actors.core.balancing.live_view import LocationWithheld
 from quaestor_actors.core.member.state import Health
 
-TIMING = HealthTiming(response_timeout_s=10.0, heartbeat_interval_s=600.0, check_interval_s=0.02)
+TIMING = HealthTiming(response_timeout_s=10.0, heartbeat_interval_s=600.0, poll_interval_s=0.02)
 
 AGEING = (("grpc.max_connection_age_ms", 100), ("grpc.max_connection_age_grace_ms", 50))
 """The settings that gRPC's guide to load balancing recommends, with shorter times."""
@@ -148,7 +148,7 @@ def test__server_ends_every_connection__no_call_outlives_its_connection() -> Non
 
 
 def test__server_allows_one_stream__is_polled_instead_of_watched() -> None:
-    timing = HealthTiming(response_timeout_s=0.4, heartbeat_interval_s=0.1, check_interval_s=0.05)
+    timing = HealthTiming(response_timeout_s=0.4, heartbeat_interval_s=0.1, poll_interval_s=0.05)
     servicer = Counting()
     with serving(servicer, ("grpc.max_concurrent_streams", 1)) as port, watching(port, timing) as heard:
         wait_until(lambda: [each.health for each in heard.items].count(Health.UNREACHABLE) == 2, 20, "two connections")
@@ -160,7 +160,7 @@ def test__server_allows_one_stream__is_polled_instead_of_watched() -> None:
 
 
 def test__old_connection_is_silent_but_new_ones_are_answered__reconnects() -> None:
-    timing = HealthTiming(response_timeout_s=0.4, heartbeat_interval_s=0.1, check_interval_s=0.05)
+    timing = HealthTiming(response_timeout_s=0.4, heartbeat_interval_s=0.1, poll_interval_s=0.05)
     with (
         TinyServer() as server,
         run_proxy(("127.0.0.1", server.port)) as proxy,

@@ -15,7 +15,7 @@ from testbed.waiting import wait_until
 from unit.adapters.health_watching import Watching
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
-from quaestor_actors.adapters.connections.server_connection import ConnectLimit
+from quaestor_actors.adapters.connections.server_connection import ConcurrentConnectLimiter
 from quaestor_actors.adapters.health.grpc_health import (
     HealthLink,
     HealthReport,
@@ -25,7 +25,7 @@ from quaestor_actors.core.member.state import Health
 
 # Longer than a test, so that a change cannot come from a regular check.
 NEVER_S = 600.0
-PATIENT = HealthTiming(response_timeout_s=10.0, heartbeat_interval_s=NEVER_S, check_interval_s=NEVER_S)
+PATIENT = HealthTiming(response_timeout_s=10.0, heartbeat_interval_s=NEVER_S, poll_interval_s=NEVER_S)
 
 
 WatchingFactory = Callable[..., Watching]
@@ -104,7 +104,7 @@ def test__two_services__all_must_serve(start_watching: WatchingFactory) -> None:
 
 
 def test__server_without_watch__is_polled_by_check(start_watching: WatchingFactory) -> None:
-    timing = HealthTiming(response_timeout_s=10, heartbeat_interval_s=NEVER_S, check_interval_s=0.05)
+    timing = HealthTiming(response_timeout_s=10, heartbeat_interval_s=NEVER_S, poll_interval_s=0.05)
     watching = start_watching(timing)
     with TinyServer(has_watch=False) as server:
         watching.add("one", server.port, "Worker")
@@ -248,13 +248,13 @@ def test__dropped_when_its_timeout_ends__starts_nothing_more() -> None:
             link = HealthLink(
                 server=(f"127.0.0.1:{mute.getsockname()[1]}", None),
                 timing=PATIENT,
-                connect_limit=ConnectLimit(10),
+                connect_limit=ConcurrentConnectLimiter(10),
                 compute_reconnect_delay=lambda _away_s, _failure: 0.1,
                 explain_unreachable=no_obstacle,
                 on_change=lambda _names: None,
                 on_check=lambda _duration_s: None,
             )
-            link.follow_service("Worker")
+            link.watch_service("Worker")
             running = asyncio.create_task(link.run())
             for _ in range(5):
                 await asyncio.sleep(0)
@@ -264,7 +264,7 @@ def test__dropped_when_its_timeout_ends__starts_nothing_more() -> None:
             running.cancel()
             for _ in range(turns):
                 await asyncio.sleep(0)
-            link._poll_meanwhile(stub, "Worker")
+            link._poll_until_watch_answers(stub, "Worker")
             await asyncio.wait([running], timeout=10)
             assert running.done()
 

@@ -29,9 +29,9 @@ from quaestor_actors.worker.own_threads import assign_thread_pools
 
 DEADLINE_S = 10.0
 # Longer than a test, so that a change cannot come from a regular check.
-NEVER = HealthTiming(response_timeout_s=600.0, heartbeat_interval_s=600.0, check_interval_s=600.0)
-IMPATIENT = HealthTiming(response_timeout_s=0.5, heartbeat_interval_s=600.0, check_interval_s=0.1)
-OFTEN = HealthTiming(response_timeout_s=600.0, heartbeat_interval_s=600.0, check_interval_s=0.05)
+NEVER = HealthTiming(response_timeout_s=600.0, heartbeat_interval_s=600.0, poll_interval_s=600.0)
+IMPATIENT = HealthTiming(response_timeout_s=0.5, heartbeat_interval_s=600.0, poll_interval_s=0.1)
+OFTEN = HealthTiming(response_timeout_s=600.0, heartbeat_interval_s=600.0, poll_interval_s=0.05)
 
 
 class Watching:

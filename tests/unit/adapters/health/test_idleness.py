@@ -17,7 +17,7 @@ from support.workers import run_worker
 from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
-from quaestor_actors.adapters.health.idleness import IdlenessWatch, IdleTarget
+from quaestor_actors.adapters.health.idleness import IdlenessPoller, IdlenessTarget
 from quaestor_actors.rpc import load_reporting_pb2
 
 Idle = tuple[str, str]
@@ -30,10 +30,10 @@ class Waiting:
         self.heard = Heard()
         self.loop = LoopThread(name="test", on_crash=self.heard.crash)
         self.loop.start()
-        self.watch: IdlenessWatch[str] = IdlenessWatch(loop=self.loop, on_idle=on_idle or self._note)
+        self.watch: IdlenessPoller[str] = IdlenessPoller(loop=self.loop, on_idle=on_idle or self._note)
 
     def add(self, port: int, *services: str, key: str = "one", **keys: Any) -> None:
-        target = IdleTarget(address=f"localhost:{port}", service_names=services, **keys)
+        target = IdlenessTarget(address=f"localhost:{port}", service_names=services, **keys)
         self.loop.post(lambda: self.watch.add(key, target))
 
     def remove(self, key: str = "one") -> None:
@@ -226,7 +226,7 @@ def test__added_again_in_the_callback__is_asked_again() -> None:
     def on_idle(key: str, detail: str) -> None:
         told.append(detail)
         if len(told) == 1:
-            again.watch.add(key, IdleTarget(address="localhost:1"))
+            again.watch.add(key, IdlenessTarget(address="localhost:1"))
         else:
             done.set()
 

@@ -18,7 +18,7 @@ from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.health.grpc_health import HealthReport, HealthTarget, HealthTiming, HealthWatch
 from quaestor_actors.core.member.state import Health
 
-TIMING = HealthTiming(response_timeout_s=10.0, heartbeat_interval_s=600.0, check_interval_s=0.05)
+TIMING = HealthTiming(response_timeout_s=10.0, heartbeat_interval_s=600.0, poll_interval_s=0.05)
 
 
 class Refusing(health.HealthServicer):

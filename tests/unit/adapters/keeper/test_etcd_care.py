@@ -20,7 +20,7 @@ from testbed.etcd import EtcdCluster, run_etcd
 from quaestor_actors.adapters.etcd.members import EtcdAdminClient
 from quaestor_actors.adapters.keeper import member_repair
 from quaestor_actors.adapters.keeper.cluster_etcd import parse_local_etcd, parse_upkeep_rules
-from quaestor_actors.adapters.keeper.cluster_hosts import ClusterHosts
+from quaestor_actors.adapters.keeper.cluster_hosts import ClusterEtcdHostsClient
 from quaestor_actors.adapters.keeper.maintenance import EtcdMaintainer
 from quaestor_actors.adapters.keeper.member_repair import MembershipMaintainer
 from quaestor_actors.core.etcd import upkeep
@@ -35,7 +35,7 @@ ASKED = re.compile(r"cannot defragment the etcd of (\S+)")
 
 @pytest.fixture(autouse=True)
 def _haste(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(upkeep, "CHECK_INTERVAL_S", 0.05)
+    monkeypatch.setattr(upkeep, "UPKEEP_CHECK_INTERVAL_S", 0.05)
     monkeypatch.setattr(upkeep, "BUSY_CHECK_INTERVAL_S", 0.05)
 
 
@@ -53,10 +53,12 @@ async def keep(cluster: EtcdCluster, number: int, *arguments: str, reaches_other
     """Do what the keeper actor of a host does."""
     flags = parse_flags([*cluster.nodes[number].plan.command, *arguments])
     kept, rules = parse_local_etcd(flags, directory=Path(), owner=None), parse_upkeep_rules(flags)
-    others = ClusterHosts(kept, cluster.spec(use_tls=not reaches_others), rules, environ={}, has_cookie=False)
+    others = ClusterEtcdHostsClient(kept, cluster.spec(use_tls=not reaches_others), rules, environ={}, has_cookie=False)
     async with connected(cluster, number) as store:
         care = EtcdMaintainer(store, rules)
-        care.members = MembershipMaintainer(kept, store, others, restart=pytest.fail, report=lambda _: None)
+        care.membership_maintainer = MembershipMaintainer(
+            kept, store, others, restart=pytest.fail, report=lambda _: None
+        )
         try:
             await care.run()
         finally:
@@ -151,7 +153,7 @@ async def test__another_etcd_at_the_port__is_left_alone(tmp_path: Path) -> None:
     with run_etcd(tmp_path, *SMALL) as cluster:
         before = cluster.ctl("member", "list")
         with pytest.raises(TimeoutError):
-            async with asyncio.timeout(10 * upkeep.CHECK_INTERVAL_S):
+            async with asyncio.timeout(10 * upkeep.UPKEEP_CHECK_INTERVAL_S):
                 await keep(cluster, 0, f"--data-dir={tmp_path}/own", "--initial-advertise-peer-urls=http://127.0.0.1:1")
         assert cluster.ctl("member", "list") == before
 

@@ -20,7 +20,7 @@ from testbed.etcd_programs import install, needs_packaged_etcd
 from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.etcd.wal import read_data_owner
-from quaestor_actors.adapters.members.etcd_start import EtcdAccount, EtcdStartOptions, build_start_command
+from quaestor_actors.adapters.members.etcd_start import EtcdStartOptions, EtcdUserAccount, build_etcd_start_command
 from quaestor_actors.core.etcd.flags import EtcdListener, EtcdMember, build_etcd_arguments
 from quaestor_actors.core.etcd.last_run import CRASHES_MEANING_DAMAGE
 
@@ -40,8 +40,8 @@ class Newcomer:
 
     def __init__(self, cluster: EtcdCluster, folder: Path) -> None:
         plan = cluster.nodes[0].plan
-        clients = EtcdListener(host=NEW, address=NEW, port=plan.client_port)
-        peers = EtcdListener(host=NEW, address=NEW, port=plan.peer_port)
+        clients = EtcdListener(advertised_host=NEW, listen_address=NEW, port=plan.client_port)
+        peers = EtcdListener(advertised_host=NEW, listen_address=NEW, port=plan.peer_port)
         self.url = peers.advertised_url
         self.data = folder / "new"
         member = EtcdMember(
@@ -57,7 +57,7 @@ class Newcomer:
     @contextmanager
     def run(self) -> Iterator[subprocess.Popen[bytes]]:
         with self.log.open("ab") as log:
-            command, environment = build_start_command(
+            command, environment = build_etcd_start_command(
                 self.command, {**os.environ, "http_proxy": "x"}, EtcdStartOptions()
             )
             process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
@@ -208,7 +208,7 @@ def test__only_member_without_its_log__does_not_start_and_names_the_remedy(
         file.unlink()
     if not keeps_directory:
         shutil.rmtree(log)
-    command, environment = build_start_command(node.plan.command, os.environ, EtcdStartOptions())
+    command, environment = build_etcd_start_command(node.plan.command, os.environ, EtcdStartOptions())
     done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=20, check=False)
     assert done.returncode == 1
     assert "its log is gone" in done.stderr
@@ -250,7 +250,7 @@ def test__etcd_of_another_user__is_prepared_by_root_and_runs_as_that_user() -> N
         os.chown(directory, user.pw_uid, user.pw_gid)
         (etcd := directory / "etcd").write_text('#!/bin/sh\necho "$(id -u) $(id -G) $HOME"\n')
         etcd.chmod(0o755)
-        listener = EtcdListener(host=NEW, address=NEW, port=1)
+        listener = EtcdListener(advertised_host=NEW, listen_address=NEW, port=1)
         member = EtcdMember(
             client_listener=listener,
             peer_listener=listener,
@@ -258,8 +258,8 @@ def test__etcd_of_another_user__is_prepared_by_root_and_runs_as_that_user() -> N
             data_directory=f"{name}/data",
             token="c",  # noqa: S106 - no secret
         )
-        options = EtcdStartOptions(account=EtcdAccount(user.pw_uid, user.pw_gid, [user.pw_gid]))
-        command, environment = build_start_command(
+        options = EtcdStartOptions(account=EtcdUserAccount(user.pw_uid, user.pw_gid, [user.pw_gid]))
+        command, environment = build_etcd_start_command(
             [str(etcd), *build_etcd_arguments(member)], {**os.environ, "HOME": name}, options
         )
         assert "HOME" not in environment

@@ -17,4 +17,4 @@ def test__later_mount_at_the_same_folder__counts() -> None:
     first = "32 25 0:28 / /my\\040groups rw shared:4 master:1 - cgroup2 none rw\n"
     second = "33 32 0:28 /box /my\\040groups ro,nosuid - cgroup2 none rw,nsdelegate\n"
     found = parse_cgroup_mount(V1 + first + second)
-    assert found == CgroupMount(directory=Path("/my groups"), group=PurePosixPath("/box"), is_read_only=True)
+    assert found == CgroupMount(directory=Path("/my groups"), root_cgroup=PurePosixPath("/box"), is_read_only=True)

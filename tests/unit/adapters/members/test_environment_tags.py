@@ -83,7 +83,7 @@ def test__child_that_has_outlived_the_member__is_not_the_member(house: House, sc
 
 
 def test__cluster_that_a_member_has_launched__does_not_inherit_the_mark() -> None:
-    assert remove_secrets({processes.MEMBER_VARIABLE: "m", "TERM": "dumb"}) == {"TERM": "dumb"}
+    assert remove_secrets({processes.MEMBER_TAG_VARIABLE: "m", "TERM": "dumb"}) == {"TERM": "dumb"}
 
 
 @pytest.mark.parametrize("incarnations", [(1, 2), (1, 1)])

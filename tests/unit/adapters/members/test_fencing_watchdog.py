@@ -15,11 +15,11 @@ from testbed.waiting import wait_until
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.members import fencing_watchdog, processes
-from quaestor_actors.adapters.members.environment_tags import MEMBER_VARIABLE
-from quaestor_actors.adapters.members.floating_processes import FloatingProcesses
+from quaestor_actors.adapters.members.environment_tags import MEMBER_TAG_VARIABLE
+from quaestor_actors.adapters.members.floating_processes import FloatingMemberKiller
 from quaestor_actors.adapters.members.processes import WatchedProcess
-from quaestor_actors.adapters.records.state_file import StateFile
-from quaestor_actors.adapters.records.term_file import SavedTerm, TermFile
+from quaestor_actors.adapters.records.state_file import AgentStateFile
+from quaestor_actors.adapters.records.term_file import LeaseTermFile, SavedLeaseTerm
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.hosts.grants import LeaseTerm
 from quaestor_actors.core.member.state import SupervisedMember
@@ -47,7 +47,7 @@ class Place:
         self.wardens: list[WatchedProcess] = []
 
     def run(self, tag: str | None, *command: str) -> Started:
-        environment = {**os.environ, **({} if tag is None else {MEMBER_VARIABLE: f"{self.directory}/{tag}"})}
+        environment = {**os.environ, **({} if tag is None else {MEMBER_TAG_VARIABLE: f"{self.directory}/{tag}"})}
         streams = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
         process = subprocess.Popen(command or SLEEP, env=environment, start_new_session=True, **streams)  # type: ignore[call-overload]  # two streams
         self.started.append(process)
@@ -61,13 +61,15 @@ class Place:
             member_id=f"{agent}/1",
             state=MemberState.SERVING,
             process=ProcessId(pid=process.pid, start_ticks=ticks),
-            foreign=foreign,
+            has_foreign_process=foreign,
         )
-        StateFile(self.directory / f"{agent}.json").save(AgentState(members=MappingProxyType({f"{agent}/1": member})))
+        AgentStateFile(self.directory / f"{agent}.json").save(
+            AgentState(members=MappingProxyType({f"{agent}/1": member}))
+        )
 
     def remember(self, *agents: str, ends_in_s: float | None) -> None:
         term = None if ends_in_s is None else LeaseTerm(lease=1, ends_at=read_boot_clock() + ends_in_s)
-        TermFile(self.directory).save(SavedTerm(term=term, margin_s=0.5, agents=frozenset(agents)))
+        LeaseTermFile(self.directory).save(SavedLeaseTerm(term=term, kill_margin_s=0.5, agents=frozenset(agents)))
 
     def start_warden(self) -> WatchedProcess:
         started = fencing_watchdog.ensure_watchdog(self.directory)
@@ -99,7 +101,7 @@ def test__processes__are_found_by_their_mark_and_by_the_state_file(place: Place)
     place.note("A B", noted)
     others = [place.run("Other.json Other/1 1 0"), place.run("A.json A/1 1 0"), place.run(None)]
     place.note("Foreign", others[-1], foreign=True)
-    floating = FloatingProcesses(place.directory)
+    floating = FloatingMemberKiller(place.directory)
     agents = ["Cron", "A B", "Foreign", "NeverStarted"]
     assert set(floating.kill_members(agents, lambda slot: slot.number == 2).values()) == {Slot("Cron", 2)}
     assert marked.wait(WAIT_S) == -9
@@ -116,7 +118,7 @@ def test__processes_that_a_member_has_started__are_killed_with_it(place: Place) 
     leader.stdout.readline()
     # For a moment after its start, a process has no environment.
     wait_until(lambda: len(processes.find_tagged_processes(f"{place.directory}/")) == 2, WAIT_S, "both to be there")
-    ended = FloatingProcesses(place.directory).kill_members(["Cron"], lambda _: True)
+    ended = FloatingMemberKiller(place.directory).kill_members(["Cron"], lambda _: True)
     assert len(ended) == 2
     wait_until(lambda: not processes.find_tagged_processes(f"{place.directory}/"), WAIT_S, "both to end")
 
@@ -140,7 +142,7 @@ def test__removed_term_file__its_last_term_still_counts(place: Place) -> None:
     ends_at = read_boot_clock() + 2.5
     place.start_warden()
     wait_until(lambda: fencing_watchdog._find_running_watchdog(place.directory), WAIT_S, "it to be at work")
-    TermFile(place.directory).remove()
+    LeaseTermFile(place.directory).remove()
     assert copy.wait(WAIT_S) == -9
     assert read_boot_clock() >= ends_at - 0.1
 
@@ -177,5 +179,5 @@ def test__warden_that_finds_another_running_warden__ends(place: Place) -> None:
     place.remember("Cron", ends_in_s=600.0)
     place.start_warden()
     wait_until(lambda: fencing_watchdog._find_running_watchdog(place.directory), WAIT_S, "it to be at work")
-    (place.directory / fencing_watchdog.LOCK_NAME).write_text("")
+    (place.directory / fencing_watchdog.LOCK_FILE_NAME).write_text("")
     assert processes.wait_for_exit(place.start_warden(), timeout_s=WAIT_S)

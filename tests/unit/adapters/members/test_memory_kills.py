@@ -30,7 +30,7 @@ def counter(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def logged(monkeypatch: pytest.MonkeyPatch, kills: dict[int, int] | None) -> None:
-    monkeypatch.setattr(memory_kills, "_read_logged_kills", lambda: kills)
+    monkeypatch.setattr(memory_kills, "_read_logged_oom_kills", lambda: kills)
 
 
 def counted(counter: Path, number: int) -> None:

@@ -13,7 +13,11 @@ import psutil
 import pytest
 from testbed.waiting import wait_until
 
-from quaestor_actors.adapters.members.session_usage import MIN_PERIOD_S, UsageMeter, UsageTotals
+from quaestor_actors.adapters.members.session_usage import (
+    MIN_MEASUREMENT_PERIOD_S,
+    SessionTotalsMeter,
+    SessionUsageMeter,
+)
 
 MEGABYTE = 1 << 20
 
@@ -51,7 +55,7 @@ def running(program: str) -> Iterator[int]:
 @pytest.mark.parametrize("program", [BUSY, BUSY_CHILD])
 def test__busy_process__uses_processor_time(program: str) -> None:
     clock = HandClock()
-    meter = UsageMeter(clock=clock)
+    meter = SessionUsageMeter(clock=clock)
     with running(program) as busy, running(IDLE) as idle:
         first = meter.measure([busy, idle])
         assert (first[busy].cpu_percent, first[idle].cpu_percent) == (None, None)
@@ -67,29 +71,29 @@ def test__busy_process__uses_processor_time(program: str) -> None:
 
 def test__memory__is_that_of_the_process() -> None:
     with running(IDLE) as idle:
-        assert UsageMeter().measure([idle])[idle].memory_bytes > 50 * MEGABYTE
+        assert SessionUsageMeter().measure([idle])[idle].memory_bytes > 50 * MEGABYTE
 
 
 def test__children__count() -> None:
     child = f"import subprocess, sys\nsubprocess.run([sys.executable, '-c', {IDLE!r}])"
     with running(child) as parent:
-        assert UsageMeter().measure([parent])[parent].memory_bytes > 50 * MEGABYTE
+        assert SessionUsageMeter().measure([parent])[parent].memory_bytes > 50 * MEGABYTE
 
 
 def test__short_periods__keep_the_last_figure() -> None:
     clock = HandClock()
-    meter = UsageMeter(clock=clock)
+    meter = SessionUsageMeter(clock=clock)
     with running(BUSY) as busy:
         meter.measure([busy])
-        clock.now += MIN_PERIOD_S / 2
+        clock.now += MIN_MEASUREMENT_PERIOD_S / 2
         assert meter.measure([busy])[busy].cpu_percent is None
-        clock.now += MIN_PERIOD_S
+        clock.now += MIN_MEASUREMENT_PERIOD_S
         assert meter.measure([busy])[busy].cpu_percent is not None
 
 
 def test__process_that_becomes_a_member_later__has_used_nothing_before() -> None:
     clock = HandClock()
-    meter = UsageMeter(clock=clock)
+    meter = SessionUsageMeter(clock=clock)
     with running(IDLE) as idle:
         meter.measure([])
         clock.now += 1.0
@@ -99,7 +103,7 @@ def test__process_that_becomes_a_member_later__has_used_nothing_before() -> None
 def test__ended_process__is_left_out() -> None:
     with running(IDLE) as idle:
         pass
-    assert UsageMeter().measure([idle]) == {}
+    assert SessionUsageMeter().measure([idle]) == {}
 
 
 SPIN = "while :; do :; done"
@@ -109,7 +113,7 @@ ORPHANING = f"import os, signal\nos.system('({SPIN}) &')\nprint('ready', flush=T
 
 @pytest.mark.parametrize("program", [WAITING_PARENT, ORPHANING], ids=["child", "orphan"])
 def test__total__keeps_the_time_of_processes_that_have_ended(program: str) -> None:
-    totals = UsageTotals()
+    totals = SessionTotalsMeter()
     with running(program) as leader:
         wait_until(lambda: totals.measure([leader])[leader].cpu_s > 0.2, 20.0, "time to be taken")
         (busy,) = (pid for pid in psutil.pids() if pid != leader and is_in_session(pid, leader))

@@ -20,15 +20,15 @@ from testbed.waiting import wait_until
 from quaestor_actors.adapters.machine import proc_stat
 from quaestor_actors.adapters.machine.boot_clock import read_boot_id
 from quaestor_actors.adapters.members import fencing_watchdog, processes
-from quaestor_actors.adapters.members.floating_processes import FloatingProcesses
+from quaestor_actors.adapters.members.floating_processes import FloatingMemberKiller
 from quaestor_actors.adapters.records import runtime_directory
-from quaestor_actors.adapters.records.state_file import StateFile
+from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.member.state import SupervisedMember
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.peers.etcd_process import find_running_etcd
-from quaestor_actors.peers.own_etcd import OwnEtcd
+from quaestor_actors.peers.own_etcd import DaemonManagedEtcd
 
 RECORD_OF_0_2_0 = {
     "admin_port": 1,
@@ -43,7 +43,7 @@ RECORD_OF_0_2_0 = {
 
 
 def identify(pid: int) -> ProcessId:
-    return ProcessId(pid=pid, start_ticks=proc_stat.read_state_and_start(pid)[1])
+    return ProcessId(pid=pid, start_ticks=proc_stat.read_state_and_start_ticks(pid)[1])
 
 
 @pytest.fixture
@@ -94,7 +94,7 @@ def write_admin(directory: Path, admin: ProcessId, **record: str) -> Path:
 
 
 def check_no_cluster_runs(directory: Path) -> None:
-    assert not runtime_directory.is_running(directory)
+    assert not runtime_directory.is_cluster_running(directory)
     for command in ("status", "down"):
         answer = quaestor(command, environment={**os.environ, "QUAESTOR_RUNTIME_DIR": str(directory.parent)})
         assert "no cluster is running" in answer.err + answer.out
@@ -108,7 +108,7 @@ def test__actor_system_of_0_2_0__is_known_by_its_title(
     tmp_path: Path, stranger: ProcessId, other_cluster: ProcessId
 ) -> None:
     check_no_cluster_runs(write_admin(tmp_path / "shop", stranger))
-    assert runtime_directory.find_running_admin(write_admin(tmp_path / "other", other_cluster)) == other_cluster
+    assert runtime_directory.find_running_actor_system(write_admin(tmp_path / "other", other_cluster)) == other_cluster
 
 
 def test__member__is_not_adopted_or_killed(tmp_path: Path, stored: tuple[ProcessId, str]) -> None:
@@ -116,14 +116,14 @@ def test__member__is_not_adopted_or_killed(tmp_path: Path, stored: tuple[Process
         tmp_path / "Cron.json",
         SupervisedMember(member_id="Cron/1", state=MemberState.SERVING, process=stored[0]),
     )
-    StateFile(path).save(AgentState(members=MappingProxyType({"Cron/1": member})))
+    AgentStateFile(path).save(AgentState(members=MappingProxyType({"Cron/1": member})))
     path.write_text(path.read_text().replace(read_boot_id(), stored[1]))
-    assert not any(processes.watch(each.process) for each in StateFile(path).load().members.values())
-    assert not FloatingProcesses(tmp_path).kill_members({"Cron"}, lambda _: True)
+    assert not any(processes.watch(each.process) for each in AgentStateFile(path).load().members.values())
+    assert not FloatingMemberKiller(tmp_path).kill_members({"Cron"}, lambda _: True)
 
 
 def test__warden__another_one_starts(tmp_path: Path, stored: tuple[ProcessId, str]) -> None:
-    (tmp_path / fencing_watchdog.LOCK_NAME).write_text(f"{stored[0].pid} {stored[0].start_ticks}\n")
+    (tmp_path / fencing_watchdog.LOCK_FILE_NAME).write_text(f"{stored[0].pid} {stored[0].start_ticks}\n")
     started = fencing_watchdog.ensure_watchdog(tmp_path)
     assert started.process.pid != stored[0].pid
     processes.kill(started)
@@ -146,7 +146,7 @@ def test__etcd_that_has_locked_its_file_but_not_written_it__the_daemon_goes_on(
     monkeypatch.chdir(tmp_path)
 
     async def take_over() -> str:
-        etcd = OwnEtcd(find_running_etcd("etcd"))
+        etcd = DaemonManagedEtcd(find_running_etcd("etcd"))
         etcd.watch_adopted_process()
         etcd.restart()
         await asyncio.sleep(0)

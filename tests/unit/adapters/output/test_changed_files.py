@@ -10,7 +10,7 @@ import pytest
 from testbed.processes import file_watches
 
 from quaestor_actors.adapters.output import changed_files
-from quaestor_actors.adapters.output.changed_files import ChangedFiles, FileChangeDispatcher
+from quaestor_actors.adapters.output.changed_files import FileChangeDispatcher, FileChangeSubscription
 
 LONG_S = 30.0
 SHORT_S = 0.01
@@ -23,7 +23,7 @@ def test__each_reader__wakes_for_its_own_files(tmp_path: Path) -> None:
 
     async def read() -> None:
         changes = FileChangeDispatcher()
-        first, second = ChangedFiles(changes, [one]), ChangedFiles(changes, [one, other])
+        first, second = FileChangeSubscription(changes, [one]), FileChangeSubscription(changes, [one, other])
         # Nobody has looked at them yet.
         assert (await first.wait_for_changes(LONG_S), await second.wait_for_changes(LONG_S)) == ({one}, {one, other})
         for _ in range(3):
@@ -44,7 +44,7 @@ def test__file_that_appears__wakes_its_reader(tmp_path: Path) -> None:
     missing = tmp_path / "folder" / "missing"
 
     async def read() -> None:
-        files = ChangedFiles(FileChangeDispatcher(), [missing, tmp_path])
+        files = FileChangeSubscription(FileChangeDispatcher(), [missing, tmp_path])
         await files.wait_for_changes(LONG_S)
         missing.parent.mkdir()
         assert await files.wait_for_changes(LONG_S) == {missing, tmp_path}
@@ -69,7 +69,7 @@ def test__no_watch_left__files_are_looked_at_now_and_then(tmp_path: Path, monkey
     path.touch()
 
     async def read() -> None:
-        files = ChangedFiles(FileChangeDispatcher(), [path])
+        files = FileChangeSubscription(FileChangeDispatcher(), [path])
         for _ in range(3):
             assert await files.wait_for_changes() == {path}
         files.close()

@@ -12,8 +12,8 @@ import pytest
 from support.appending_process import AppendingProcess
 
 from quaestor_actors.adapters.output import line_times, rotation, write_times
-from quaestor_actors.adapters.output.log_parts import LineQuery, read_lines_in_order
-from quaestor_actors.adapters.output.output_file import OutputFile
+from quaestor_actors.adapters.output.log_parts import LogLineQuery, read_lines_in_order
+from quaestor_actors.adapters.output.output_file import MemberLogFile
 from quaestor_actors.adapters.output.rotation import build_rotated_path
 from quaestor_actors.adapters.output.write_times import build_index_path
 
@@ -37,7 +37,7 @@ class Story:
     def starts(self) -> None:
         """Start the member, and a supervisor that looks after it."""
         self.member = AppendingProcess(self.log)
-        self.supervisor = OutputFile(self.log, self.member.id)
+        self.supervisor = MemberLogFile(self.log, self.member.id)
 
     def says(self, line: str, *, after: float = 1.0) -> None:
         """Let time pass, and the member write a line."""
@@ -60,7 +60,7 @@ class Story:
     def another_supervisor(self) -> None:
         """Replace the supervisor."""
         self.supervisor.close()
-        self.supervisor = OutputFile(self.log, self.member.id)
+        self.supervisor = MemberLogFile(self.log, self.member.id)
 
     @property
     def now(self) -> float:
@@ -69,7 +69,7 @@ class Story:
 
     def told(self, **wanted: object) -> list[tuple[float | None, str]]:
         """Return the wanted lines, each with the seconds since it was written."""
-        found = read_lines_in_order(self.log, LineQuery(includes_times=True, **wanted))  # type: ignore[arg-type]  # the fields' types are mixed
+        found = read_lines_in_order(self.log, LogLineQuery(includes_times=True, **wanted))  # type: ignore[arg-type]  # the fields' types are mixed
         return [
             (None if at is None else round(self.now - at, 3), line.decode()) for at, lines in found for line in lines
         ]

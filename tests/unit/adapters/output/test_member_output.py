@@ -9,7 +9,7 @@ import pytest
 from support.appending_process import AppendingProcess
 
 from quaestor_actors.adapters.output.member_output import (
-    OutputFollower,
+    LogTailReader,
     find_log_paths,
     iter_last_line_batches,
     read_last_error,
@@ -17,7 +17,7 @@ from quaestor_actors.adapters.output.member_output import (
     read_log_excerpt,
 )
 from quaestor_actors.adapters.output.rotation import rotate
-from quaestor_actors.core.secrets.masking import Masker
+from quaestor_actors.core.secrets.masking import SecretMasker
 from quaestor_actors.operations.views.text import sanitize_for_terminal
 
 
@@ -70,7 +70,7 @@ def test__follower__begins_where_the_last_lines_ended(path: Path) -> None:
     write(path, "1", "2")
     with path.open("a") as file:
         file.write("unfin")
-    follower = OutputFollower(path)
+    follower = LogTailReader(path)
     assert read_last_lines(path, 10, end=follower.start_offset) == [b"1", b"2"]
     write(path, "ished", "3")
     assert follower.read_new_lines() == [b"unfinished", b"3"]
@@ -80,7 +80,7 @@ def test__follower__begins_where_the_last_lines_ended(path: Path) -> None:
 @pytest.mark.parametrize("files", [2, 0])
 def test__follower__goes_on_after_a_rotation(path: Path, files: int) -> None:
     write(path, "a long line that is older")
-    follower = OutputFollower(path)
+    follower = LogTailReader(path)
     write(path, "before")
     if not files:
         # Without rotated files, the line would be lost at the rotation.
@@ -94,7 +94,7 @@ def test__follower__goes_on_after_a_rotation(path: Path, files: int) -> None:
 
 
 def test__follower__of_a_file_that_has_grown_again_since_its_rotation(path: Path) -> None:
-    follower = OutputFollower(path)
+    follower = LogTailReader(path)
     write(path, "1")
     assert follower.read_new_lines() == [b"1"]
     write(path, "2")
@@ -104,7 +104,7 @@ def test__follower__of_a_file_that_has_grown_again_since_its_rotation(path: Path
 
 
 def test__follower__that_looks_while_a_rotation_goes_on__gets_each_line_once(path: Path) -> None:
-    follower = OutputFollower(path)
+    follower = LogTailReader(path)
     write(path, "1")
     assert follower.read_new_lines() == [b"1"]
     write(path, "2")
@@ -118,7 +118,7 @@ def test__follower__that_looks_while_a_rotation_goes_on__gets_each_line_once(pat
 
 
 def test__follower__of_a_missing_file__waits_for_it(path: Path) -> None:
-    follower = OutputFollower(path)
+    follower = LogTailReader(path)
     assert follower.read_new_lines() == []
     write(path, "1")
     assert follower.read_new_lines() == [b"1"]
@@ -156,7 +156,7 @@ def test__carriage_returns__stay_in_the_lines(path: Path) -> None:
 
 
 def test__follower__of_a_line_without_end__returns_it_in_parts(path: Path) -> None:
-    follower = OutputFollower(path)
+    follower = LogTailReader(path)
     path.write_bytes(b"x" * 5_000_000)
     parts = follower.read_new_lines() + follower.read_new_lines()
     assert sum(map(len, parts)) + len(follower.position.rest) == 5_000_000
@@ -239,6 +239,6 @@ def test__last_words__of_a_missing_file__are_empty(path: Path) -> None:
 def test__secret_where_a_line_is_cut__leaves_no_beginning(tmp_path, before):
     path = tmp_path / "a.log"
     path.write_text(f"error: {before}tulip-garden-42 is wrong\n")
-    mask = Masker(["tulip-garden-42"]).mask
+    mask = SecretMasker(["tulip-garden-42"]).mask
     shown = read_log_excerpt(path, since=0, mask=mask), read_last_error(path, since=0, mask=mask)
     assert all(line.startswith("error:") and "tu" not in line for line in shown), shown

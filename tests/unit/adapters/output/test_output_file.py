@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from support.appending_process import AppendingProcess
 
-from quaestor_actors.adapters.output.member_output import OutputFollower
-from quaestor_actors.adapters.output.output_file import OutputFile, writes_to_removed_file
+from quaestor_actors.adapters.output.member_output import LogTailReader
+from quaestor_actors.adapters.output.output_file import MemberLogFile, writes_to_removed_file
 from quaestor_actors.adapters.output.rotation import LogRotationError, rotate
 
 
@@ -26,8 +26,8 @@ def member(log: Path) -> Iterator[AppendingProcess]:
 
 
 @pytest.fixture
-def output(log: Path, member: AppendingProcess) -> Iterator[OutputFile]:
-    file = OutputFile(log, member.id)
+def output(log: Path, member: AppendingProcess) -> Iterator[MemberLogFile]:
+    file = MemberLogFile(log, member.id)
     member.says("old")
     assert file.check_file() is None
     yield file
@@ -35,7 +35,7 @@ def output(log: Path, member: AppendingProcess) -> Iterator[OutputFile]:
 
 
 def test__removed__new_output_is_in_a_new_file_and_takes_no_space_elsewhere(
-    log: Path, member: AppendingProcess, output: OutputFile
+    log: Path, member: AppendingProcess, output: MemberLogFile
 ) -> None:
     log.unlink()
     member.says("new")
@@ -52,7 +52,7 @@ def test__removed__new_output_is_in_a_new_file_and_takes_no_space_elsewhere(
     assert log.read_text() == "newer\n"
 
 
-def test__removed__last_words_are_in_the_new_file(log: Path, member: AppendingProcess, output: OutputFile) -> None:
+def test__removed__last_words_are_in_the_new_file(log: Path, member: AppendingProcess, output: MemberLogFile) -> None:
     log.unlink()
     assert output.check_file() is not None
     member.says("I cannot go on")
@@ -65,7 +65,7 @@ def test__removed_without_a_supervisor__latest_output_is_in_the_new_file(log: Pa
     member.says("a" * 100_000)
     member.says("new")
     log.unlink()
-    successor = OutputFile(log, member.id)
+    successor = MemberLogFile(log, member.id)
     assert successor.check_file() is not None
     assert successor.check_file() is None
     assert log.read_text().endswith("a\nnew\n")
@@ -73,7 +73,7 @@ def test__removed_without_a_supervisor__latest_output_is_in_the_new_file(log: Pa
     successor.close()
     # The next supervisor has no new mishap to report.
     member.says("newer")
-    another = OutputFile(log, member.id)
+    another = MemberLogFile(log, member.id)
     assert another.check_file() is None
     assert another.check_file() is None
     assert log.read_text().endswith("a\nnew\nnewer\n")
@@ -82,7 +82,7 @@ def test__removed_without_a_supervisor__latest_output_is_in_the_new_file(log: Pa
 
 @pytest.mark.parametrize("name", ["Worker-1.log.1", "Worker-1.log-20261222", "old/kept"])
 def test__renamed__gets_its_name_back_and_its_content_stays(
-    log: Path, member: AppendingProcess, output: OutputFile, name: str
+    log: Path, member: AppendingProcess, output: MemberLogFile, name: str
 ) -> None:
     archive = log.parent / name
     archive.parent.mkdir(exist_ok=True)
@@ -100,8 +100,10 @@ def test__renamed__gets_its_name_back_and_its_content_stays(
     assert {each.name for each in log.parent.glob("[!.]*")} == {log.name, name.partition("/")[0]}
 
 
-def test__renamed__follower_misses_and_repeats_nothing(log: Path, member: AppendingProcess, output: OutputFile) -> None:
-    follower = OutputFollower(log)
+def test__renamed__follower_misses_and_repeats_nothing(
+    log: Path, member: AppendingProcess, output: MemberLogFile
+) -> None:
+    follower = LogTailReader(log)
     log.rename(log.with_name("Worker-1.log.1"))
     member.says("1")
     seen = follower.read_new_lines()
@@ -119,7 +121,7 @@ def write(log: Path, *numbers: int) -> None:
 
 
 def test__follower_that_is_slow__reads_in_parts_across_a_rotation(log: Path) -> None:
-    follower = OutputFollower(log, max_read_bytes=8)
+    follower = LogTailReader(log, max_read_bytes=8)
     write(log, *range(10, 20))
     seen = follower.read_new_lines()
     assert rotate(log, max_bytes=1, files=3)
@@ -134,7 +136,7 @@ def test__follower_that_is_slow__reads_in_parts_across_a_rotation(log: Path) -> 
 def test__follower_that_is_slow__gets_all_that_is_kept(log: Path, kept: int, numbers: range, gaps: int) -> None:
     write(log, 9)
     assert rotate(log, max_bytes=1, files=9)
-    follower = OutputFollower(log, max_read_bytes=8)
+    follower = LogTailReader(log, max_read_bytes=8)
     for number in range(10, 13):
         write(log, *[number] * 5)
         assert rotate(log, max_bytes=1, files=9)
@@ -149,7 +151,7 @@ def test__follower_that_is_slow__gets_all_that_is_kept(log: Path, kept: int, num
 
 
 def test__new_file_cannot_be_written__raises_and_tries_again(
-    log: Path, member: AppendingProcess, output: OutputFile
+    log: Path, member: AppendingProcess, output: MemberLogFile
 ) -> None:
     log.unlink()
     assert output.check_file() is not None
@@ -167,7 +169,7 @@ def test__another_file_of_the_member__is_not_touched(tmp_path: Path, log: Path) 
     member = AppendingProcess(own)
     log.touch()
     for _ in range(2):
-        file = OutputFile(log, member.id)
+        file = MemberLogFile(log, member.id)
         member.says("mine")
         assert file.check_file() is None
         log.unlink(missing_ok=True)
@@ -178,7 +180,7 @@ def test__another_file_of_the_member__is_not_touched(tmp_path: Path, log: Path) 
 def test__folder_is_missing__output_waits_in_memory(tmp_path: Path) -> None:
     log = tmp_path / "gone" / "Worker-1.log"
     member = AppendingProcess(log)
-    output = OutputFile(log, member.id)
+    output = MemberLogFile(log, member.id)
     member.says("1")
     mishap = output.check_file()
     assert mishap is not None

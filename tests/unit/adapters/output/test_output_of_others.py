@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors.adapters.output.member_output import OutputFollower, read_last_lines
-from quaestor_actors.adapters.records.event_log import ClusterEvents
+from quaestor_actors.adapters.output.member_output import LogTailReader, read_last_lines
+from quaestor_actors.adapters.records.event_log import ClusterEventReader
 from quaestor_actors.errors import OperationError
 from quaestor_actors.operations.queries import records
 
@@ -42,11 +42,11 @@ def lines(logs: Path) -> None:
 
 
 def new_lines(logs: Path) -> None:
-    OutputFollower(logs / "W-1.log")
+    LogTailReader(logs / "W-1.log")
 
 
 def events(logs: Path) -> None:
-    ClusterEvents(logs).read_new_events()
+    ClusterEventReader(logs).read_new_events()
 
 
 def latest(logs: Path) -> None:

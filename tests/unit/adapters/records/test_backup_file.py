@@ -27,7 +27,7 @@ BACKUP = Backup(
     highest_revision=402,
     groups=frozenset({"shop", "a/b"}),
     values={ValueName("shop", "", "last"): "Monday\n", ValueName("shop", "stock", "größe/s"): "[5]"},
-    jobs={JobName("Bills", "a1"): JobHistory(runs=(RUN,), paused="stopped by hand", totals={"succeeded": 7})},
+    job_histories={JobName("Bills", "a1"): JobHistory(runs=(RUN,), paused="stopped by hand", totals={"succeeded": 7})},
     steps={"Migrate": '{"version":1,"runs":[]}'},
 )
 NIGHTLY = replace(BACKUP, source_id="3fa2")

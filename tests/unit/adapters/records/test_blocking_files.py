@@ -22,7 +22,7 @@ import pytest
 from testbed.waiting import wait_until
 from unit.adapters.plain_servers import Probing, command
 
-from quaestor_actors.actors.event_ring import EventRing
+from quaestor_actors.actors.event_ring import EventRecorder
 from quaestor_actors.adapters.alerts import program as alert_program
 from quaestor_actors.adapters.connections import tcp
 from quaestor_actors.adapters.health import plain_probes
@@ -30,14 +30,14 @@ from quaestor_actors.adapters.machine.file_watch import FileChangeDetector, read
 from quaestor_actors.adapters.members import launching, processes
 from quaestor_actors.adapters.members.start_prerequisites import describe_missing_prerequisite
 from quaestor_actors.adapters.output.member_output import read_last_lines, read_log_excerpt
-from quaestor_actors.adapters.output.output_file import move_output
+from quaestor_actors.adapters.output.output_file import move_unlinked_output
 from quaestor_actors.adapters.output.own_output import wrap_nonblocking
 from quaestor_actors.adapters.output.rotation import LogRotationError, rotate
 from quaestor_actors.adapters.output.write_times import WriteTimeRecorder
 from quaestor_actors.adapters.records import alert_file, runtime_directory
-from quaestor_actors.adapters.records.event_log import ClusterEvents
+from quaestor_actors.adapters.records.event_log import ClusterEventReader
 from quaestor_actors.adapters.records.history import HistoryStore
-from quaestor_actors.adapters.records.job_file import JobFile
+from quaestor_actors.adapters.records.job_file import JobHistoryFile
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
 from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.changes.plan import has_no_new_missing_prerequisite
@@ -50,7 +50,7 @@ from quaestor_actors.errors import ConfigError, SpawnError
 from quaestor_actors.operations.queries import disks
 from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
-from quaestor_actors.util.secret_file import UNCHECKED_RULES, load_secret
+from quaestor_actors.util.secret_file import UNCHECKED_FILE_RULES, load_secret
 
 
 @pytest.fixture(autouse=True)
@@ -87,7 +87,7 @@ def unresponsive(*subjects):
         yield
     finally:
         back.set()
-        wait_until(lambda: not bounded.has_late_calls())
+        wait_until(lambda: not bounded.has_hanging_calls())
 
 
 def spawn(spec: AgentSpec, log: Path):
@@ -100,12 +100,16 @@ def test__log_that_is_a_pipe__fails_the_start_by_name_and_blocks_no_reader(tmp_p
     os.mkfifo(tmp_path / "Web.events")
     with pytest.raises(SpawnError, match=f"{log}; .* nor a pipe without a reader"):
         spawn(AgentSpec(agent_type="Web", executable="/bin/true"), log)
-    assert (read_log_excerpt(log, since=0), read_last_lines(log, 5), ClusterEvents(tmp_path).read_new_events()) == (
+    assert (
+        read_log_excerpt(log, since=0),
+        read_last_lines(log, 5),
+        ClusterEventReader(tmp_path).read_new_events(),
+    ) == (
         "",
         [],
         [],
     )
-    assert not bounded.has_late_calls()
+    assert not bounded.has_hanging_calls()
 
 
 def test__pipes_in_place_of_the_other_files_in_the_log_directory__block_nothing(tmp_path, monkeypatch):
@@ -117,16 +121,16 @@ def test__pipes_in_place_of_the_other_files_in_the_log_directory__block_nothing(
     with pytest.raises(LogRotationError):
         rotate(log, max_bytes=1, files=1)
     with log.open() as removed, pytest.raises(OSError, match="No such device"):
-        move_output(removed.fileno(), tmp_path / "Web-2.log")
+        move_unlinked_output(removed.fileno(), tmp_path / "Web-2.log")
     assert (
-        JobFile(tmp_path, "Job", runtime=tmp_path / "run").load().runs,
+        JobHistoryFile(tmp_path, "Job", runtime=tmp_path / "run").load().runs,
         alert_file.load_alerts(tmp_path).pending_notifications,
     ) == (
         (),
         {},
     )
     assert HistoryStore(tmp_path).read().entries == ()
-    assert not bounded.has_late_calls()
+    assert not bounded.has_hanging_calls()
 
 
 @pytest.mark.parametrize("keys", [{}, {"umask": 0o077}], ids=["posix_spawn", "Popen"])
@@ -159,16 +163,16 @@ def test__events_whose_write_is_late__arrive_once_and_in_order(tmp_path):
     (path := tmp_path / "Web.events").touch()
     clock = iter(range(0, 10**9, 10))
     outside = SimpleNamespace(clock=lambda: next(clock), wall_clock=time.time)
-    ring = EventRing(SimpleNamespace(env=outside, wake_at=lambda *_: None, log=logging.getLogger("test")), path)
+    ring = EventRecorder(SimpleNamespace(env=outside, wake_at=lambda *_: None, log=logging.getLogger("test")), path)
     events = [
         Event(at=n, kind=EventKind.MEMBER, subject="Web/1", before=None, after=str(n), reason="") for n in range(3)
     ]
     with leased(path):
         ring.write(events[:1])
         ring.write(events[1:2])
-    wait_until(lambda: not bounded.has_late_calls())
+    wait_until(lambda: not bounded.has_hanging_calls())
     ring.write(events[2:])
-    assert [each.after for each in ClusterEvents(tmp_path).read_new_events()] == ["0", "1", "2"]
+    assert [each.after for each in ClusterEventReader(tmp_path).read_new_events()] == ["0", "1", "2"]
 
 
 def add(history: HistoryStore, digest: str):
@@ -196,12 +200,12 @@ def test__file_that_does_not_answer__counts_as_unchanged_and_hides_no_other_chan
         file.write_text("1")
     watch, signature = FileChangeDetector([own]), read_file_signature(shared)
     watch.watch_patterns([str(shared)], read_at_ns=time.time_ns() + 10**9)
-    watch.forget_changes()
+    watch.reset_baseline()
     with unresponsive("the configuration", shared.parent):
         shared.unlink()
         assert read_file_signature(shared) == signature
         with pytest.raises(UnresponsiveError, match=str(shared)):
-            load_secret(shared, UNCHECKED_RULES)
+            load_secret(shared, UNCHECKED_FILE_RULES)
         assert not any(watch.has_changed() for _ in range(3))
         own.write_text("22")
         assert any(watch.has_changed() for _ in range(3))
@@ -221,7 +225,7 @@ def test__own_output_to_a_pipe_that_nobody_reads__waits_in_memory():
 
 def test__check_whose_command_cannot_be_opened__is_named_and_delays_no_other(tmp_path, monkeypatch):
     monkeypatch.setattr(plain_probes, "MAX_CONCURRENT_CHECKS", 1)
-    monkeypatch.setattr(plain_probes, "MAX_SLOT_HOLD_S", 0.05)
+    monkeypatch.setattr(plain_probes, "MAX_CHECK_SLOT_HOLD_S", 0.05)
     (program := tmp_path / "check").write_text("#!/bin/sh\n")
     program.chmod(0o700)
     with closing(Probing()) as probing, leased(program):
@@ -267,9 +271,9 @@ def test__unwritten_history__reaches_the_next_launcher(tmp_path):
     with unresponsive(folder):
         history.record_result(add(history, "second"), ConfigurationOutcome.GOOD)
     successor = HistoryStore(folder, runtime=runtime)
-    assert successor.read().in_force.configuration.digest == "second"
+    assert successor.read().entry_in_force.configuration.digest == "second"
     successor.write_pending_entries()
-    assert HistoryStore(folder).read().last_good.number == 2
+    assert HistoryStore(folder).read().last_good_entry.number == 2
     assert not list(runtime.iterdir())
 
 
@@ -290,7 +294,7 @@ def test__name_that_was_found__is_used_while_the_name_service_does_not_answer(mo
     back.set()
     tcp._caches_by_host_name["known.example"]._lookup.result(timeout=20)
     assert lookups == [True]
-    monkeypatch.setattr(tcp, "_LOOKUP_WAIT_S", 20)
+    monkeypatch.setattr(tcp, "_CACHED_NAME_LOOKUP_WAIT_S", 20)
     with pytest.raises(socket.gaierror):
         find()
 
@@ -325,13 +329,13 @@ def test__alert_program__leaves_a_current_directory_that_does_not_answer(tmp_pat
         raise UnresponsiveError(path)
 
     monkeypatch.chdir(tmp_path)
-    assert alert_program._choose_directory() is None
+    assert alert_program._choose_working_directory() is None
     monkeypatch.setattr(alert_program.remote_disks, "require_responsive_disk", fail)
-    assert alert_program._choose_directory() == "/"
+    assert alert_program._choose_working_directory() == "/"
 
 
 def test__command__does_not_write_to_logs_on_another_disk_but_shows_the_launchers_error(tmp_path, monkeypatch):
-    (tmp_path / runtime_directory.LOGS_ERROR_NAME).write_text("nothing can be written")
+    (tmp_path / runtime_directory.LOG_DIRECTORY_ERROR_FILE_NAME).write_text("nothing can be written")
     tried = []
     monkeypatch.setattr(runtime_directory, "find_log_directory", lambda *_: tmp_path / "logs")
     monkeypatch.setattr(runtime_directory, "find_launcher_pid", lambda _: 1)

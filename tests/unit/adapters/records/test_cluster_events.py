@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from testbed.command_line import quaestor
 
-from quaestor_actors.adapters.records.event_log import ClusterEvents, EventLog, filter_events
+from quaestor_actors.adapters.records.event_log import ClusterEventReader, EventLog, filter_events
 from quaestor_actors.core.event import Event, EventKind
 
 COUNTS = {"": 50, "--since 1h": 60, "--since 1h --lines 7": 7, "--lines 0": 0}
@@ -24,7 +24,7 @@ def event(at: float, subject: str) -> Event:
 
 
 def test__rings__are_merged_by_time_including_later_ones(tmp_path: Path) -> None:
-    source = ClusterEvents(tmp_path)
+    source = ClusterEventReader(tmp_path)
     EventLog(tmp_path / "W.events").append([event(1, "W/1"), event(3, "W/2")])
     EventLog(tmp_path / "cluster.events").append([event(2, "agent/W")])
     assert [one.at for one in source.read_new_events()] == [1, 2, 3]
@@ -36,7 +36,7 @@ def test__rings__are_merged_by_time_including_later_ones(tmp_path: Path) -> None
 
 def test__end_of_a_period__is_followed_by_nothing(tmp_path: Path) -> None:
     EventLog(tmp_path / "W.events").append([event(at, "W/1") for at in range(9)])
-    assert [one.at for one in ClusterEvents(tmp_path).read_new_events(until=5.0, count=2)] == [4, 5]
+    assert [one.at for one in ClusterEventReader(tmp_path).read_new_events(until=5.0, count=2)] == [4, 5]
 
 
 def test__selectors__also_match_events_of_an_agents_actors_and_locations() -> None:

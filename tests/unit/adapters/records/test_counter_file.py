@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from quaestor_actors.adapters.records.counter_file import CounterFile, read_counters, remove_counter_files
-from quaestor_actors.core.metrics.counter_files import PROBE_BUCKETS
+from quaestor_actors.core.metrics.counter_files import PROBE_LATENCY_BUCKETS
 
 FAR = 5 * mmap.PAGESIZE // 8 + 3
 
@@ -41,10 +41,10 @@ def test__index_beyond_the_end__makes_the_file_grow(tmp_path: Path) -> None:
 
 
 def test__histogram__counts_a_bucket_and_a_sum(tmp_path: Path) -> None:
-    CounterFile(tmp_path / "a.tally").observe(PROBE_BUCKETS, 0.003, base=10)
+    CounterFile(tmp_path / "a.tally").observe(PROBE_LATENCY_BUCKETS, 0.003, base=10)
     numbers = read_counters(tmp_path / "a.tally")
-    assert PROBE_BUCKETS.compute_cumulative_counts(numbers[10:])[:3] == [0.0, 0.0, 1.0]
-    assert numbers[10 + PROBE_BUCKETS.sum_slot] == 0.003
+    assert PROBE_LATENCY_BUCKETS.compute_cumulative_counts(numbers[10:])[:3] == [0.0, 0.0, 1.0]
+    assert numbers[10 + PROBE_LATENCY_BUCKETS.sum_index] == 0.003
 
 
 def test__file_that_cannot_be_written__is_logged_and_counting_goes_on(

@@ -14,8 +14,13 @@ from tempfile import TemporaryDirectory
 import pytest
 from testbed.event_rings import added_events, events_in
 
-from quaestor_actors.adapters.records.event_log import EventFollower, EventLog, build_older_path, read_latest_events
-from quaestor_actors.core.event import Event, EventKind, to_document
+from quaestor_actors.adapters.records.event_log import (
+    EventLog,
+    EventLogReader,
+    build_older_log_path,
+    read_latest_events,
+)
+from quaestor_actors.core.event import Event, EventKind, encode_event
 
 EVENT = Event(at=1.0, kind=EventKind.MEMBER, subject="W/1", before=None, after="starting", reason="cluster start")
 
@@ -58,7 +63,7 @@ def test__full_ring__drops_only_the_oldest_events(path: Path) -> None:
     for event in numbered(1, 8):
         log.append([event])
     assert events_in(path) == numbered(4, 8)
-    assert path.stat().st_size + build_older_path(path).stat().st_size <= 6 * LINE_BYTES
+    assert path.stat().st_size + build_older_log_path(path).stat().st_size <= 6 * LINE_BYTES
 
 
 def test__damaged_lines__are_skipped(path: Path) -> None:
@@ -92,7 +97,7 @@ def test__link_in_place_of_the_ring__is_not_followed(path: Path, tmp_path: Path)
 
 
 def test__follower__sees_each_event_once_through_rotations(path: Path) -> None:
-    log, follower = EventLog(path, max_bytes=3 * LINE_BYTES), EventFollower(path)
+    log, follower = EventLog(path, max_bytes=3 * LINE_BYTES), EventLogReader(path)
     assert added_events(follower) == []
     seen: list[Event] = []
     for event in numbered(1, 20):
@@ -107,13 +112,13 @@ def test__follower__begins_with_the_older_file(path: Path) -> None:
     log = EventLog(path, max_bytes=3 * LINE_BYTES)
     for event in numbered(1, 5):
         log.append([event])
-    assert added_events(EventFollower(path)) == numbered(1, 5)
+    assert added_events(EventLogReader(path)) == numbered(1, 5)
 
 
 def test__follower__waits_for_the_end_of_a_line(path: Path) -> None:
-    follower = EventFollower(path)
+    follower = EventLogReader(path)
     EventLog(path).append(numbered(1, 1))
-    whole = json.dumps(to_document(numbered(2, 2)[0])).encode()
+    whole = json.dumps(encode_event(numbered(2, 2)[0])).encode()
     with path.open("ab") as file:
         file.write(whole[:20])
         file.flush()

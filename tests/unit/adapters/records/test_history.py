@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors.adapters.records.history import MAX_ENTRIES, HistoryStore
+from quaestor_actors.adapters.records.history import MAX_HISTORY_ENTRIES, HistoryStore
 from quaestor_actors.core.changes.history import HistoryEntry
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.states import ConfigurationOutcome
@@ -36,16 +36,16 @@ def test__entry__is_read_by_another_process_as_it_was_written(tmp_path: Path) ->
 
 def test__result__decides_which_entry_is_in_force(tmp_path: Path) -> None:
     history = HistoryStore(tmp_path)
-    assert history.read().in_force is None
+    assert history.read().entry_in_force is None
     good = history.record_result(add(history), ConfigurationOutcome.GOOD)
     trial = add(history)
-    assert (trial.former, history.read().in_force) == (good.number, trial)
+    assert (trial.former, history.read().entry_in_force) == (good.number, trial)
     history.record_result(trial, ConfigurationOutcome.ROLLED_BACK)
-    assert history.read().in_force == good
+    assert history.read().entry_in_force == good
     paused = history.record_result(add(history), ConfigurationOutcome.PAUSED)
-    assert (history.read().in_force, history.read().last_good) == (paused, good)
+    assert (history.read().entry_in_force, history.read().last_good_entry) == (paused, good)
     history.record_result(paused, ConfigurationOutcome.ABORTED)
-    assert history.read().in_force == good
+    assert history.read().entry_in_force == good
 
 
 def test__trial__ends_with_the_next_entry(tmp_path: Path) -> None:
@@ -113,9 +113,9 @@ def test__old_entries__are_removed_but_not_the_one_to_go_back_to(tmp_path: Path)
     good = history.record_result(add(history), ConfigurationOutcome.GOOD)
     (tmp_path / ".7.json.4121").write_text("the rest of a killed writer")
     document = json.loads((tmp_path / "1.json").read_bytes())
-    for number in range(2, MAX_ENTRIES + 3):
+    for number in range(2, MAX_HISTORY_ENTRIES + 3):
         (tmp_path / f"{number}.json").write_text(json.dumps({**document, "number": number, "result": "rolled_back"}))
     latest = add(history)
     kept = [each.number for each in HistoryStore(tmp_path).read().entries]
-    assert kept == [good.number, *range(latest.number - MAX_ENTRIES + 1, latest.number + 1)]
+    assert kept == [good.number, *range(latest.number - MAX_HISTORY_ENTRIES + 1, latest.number + 1)]
     assert sorted(each.suffix for each in tmp_path.iterdir()) == [".json"] * len(kept)

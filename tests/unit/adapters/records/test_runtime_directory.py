@@ -16,9 +16,9 @@ from support.other_user import NOBODY, needs_root
 
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.runtime_directory import (
-    SYSTEM_FILE_NAME,
+    ACTOR_SYSTEM_FILE_NAME,
+    ActorSystemRecord,
     LauncherLock,
-    SystemRecord,
     serialize_system_record,
 )
 from quaestor_actors.errors import ConflictError, OperationError
@@ -99,9 +99,11 @@ def test__link_in_place_of_the_directory__is_refused(tmp_path: Path) -> None:
 
 
 def test__base_directory__by_environment() -> None:
-    assert runtime_directory.find_base_directory({"QUAESTOR_RUNTIME_DIR": "/x", "XDG_RUNTIME_DIR": "/y"}) == Path("/x")
+    assert runtime_directory.find_runtime_base_directory(
+        {"QUAESTOR_RUNTIME_DIR": "/x", "XDG_RUNTIME_DIR": "/y"}
+    ) == Path("/x")
     expected = "/run/quaestor" if os.geteuid() == 0 else "/y/quaestor"
-    assert runtime_directory.find_base_directory({"XDG_RUNTIME_DIR": "/y"}) == Path(expected)
+    assert runtime_directory.find_runtime_base_directory({"XDG_RUNTIME_DIR": "/y"}) == Path(expected)
     assert runtime_directory.find_default_log_directory({"QUAESTOR_LOG_DIR": "/x"}, "demo") == Path("/x/demo")
 
 
@@ -119,12 +121,12 @@ def test__user_without_name_and_home__has_a_log_directory(
 
 def test__other_base_directories__are_those_with_and_without_a_login(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: 7)
-    login, none = Path("/run/user/7/quaestor"), runtime_directory.find_base_directory({})
-    assert runtime_directory.list_other_base_directories({"XDG_RUNTIME_DIR": "/run/user/7"}) == (none,)
-    assert runtime_directory.list_other_base_directories({}) == (login,)
-    assert runtime_directory.list_other_base_directories({"QUAESTOR_RUNTIME_DIR": "/x"}) == ()
+    login, none = Path("/run/user/7/quaestor"), runtime_directory.find_runtime_base_directory({})
+    assert runtime_directory.list_other_runtime_base_dirs({"XDG_RUNTIME_DIR": "/run/user/7"}) == (none,)
+    assert runtime_directory.list_other_runtime_base_dirs({}) == (login,)
+    assert runtime_directory.list_other_runtime_base_dirs({"QUAESTOR_RUNTIME_DIR": "/x"}) == ()
     monkeypatch.setattr(os, "geteuid", lambda: 0)
-    assert runtime_directory.list_other_base_directories({}) == ()
+    assert runtime_directory.list_other_runtime_base_dirs({}) == ()
 
 
 def test__lock__is_held_by_one_launcher_and_freed_by_its_death(tmp_path: Path) -> None:
@@ -143,13 +145,13 @@ def test__lock__is_held_by_one_launcher_and_freed_by_its_death(tmp_path: Path) -
 
 def test__folders_in_place_of_files__are_not_taken_for_a_running_cluster(tmp_path: Path) -> None:
     for name in (
-        runtime_directory.SYSTEM_FILE_NAME,
-        runtime_directory.ADMIN_PID_NAME,
+        runtime_directory.ACTOR_SYSTEM_FILE_NAME,
+        runtime_directory.ACTOR_SYSTEM_PID_FILE_NAME,
         runtime_directory.LOCK_FILE_NAME,
     ):
         (tmp_path / name).mkdir()
     assert runtime_directory.read_system_record(tmp_path) is None
-    assert runtime_directory.read_admin_process(tmp_path) is None
+    assert runtime_directory.read_actor_system_process(tmp_path) is None
     assert runtime_directory.find_launcher_pid(tmp_path) is None
     with pytest.raises(OperationError, match=r"launcher\.lock: Is a directory"):
         LauncherLock(tmp_path, "demo")
@@ -162,21 +164,21 @@ def test__file_in_place_of_the_folder__is_named(tmp_path: Path) -> None:
 
 
 def test__system_record__is_read_back_and_damaged_ones_are_ignored(tmp_path: Path) -> None:
-    record = SystemRecord(admin_port=1, root_address="127.0.0.1:2")
+    record = ActorSystemRecord(admin_port=1, root_address="127.0.0.1:2")
     assert runtime_directory.read_system_record(tmp_path) is None
-    write_atomically(tmp_path / SYSTEM_FILE_NAME, serialize_system_record(record))
+    write_atomically(tmp_path / ACTOR_SYSTEM_FILE_NAME, serialize_system_record(record))
     assert runtime_directory.read_system_record(tmp_path) == record
     for rubbish in ("", "{}", "[1]", '{"admin_port": 1}'):
-        (tmp_path / runtime_directory.SYSTEM_FILE_NAME).write_text(rubbish)
+        (tmp_path / runtime_directory.ACTOR_SYSTEM_FILE_NAME).write_text(rubbish)
         assert runtime_directory.read_system_record(tmp_path) is None
 
 
 def test__is_running__only_with_a_live_actor_system(tmp_path: Path) -> None:
-    record = SystemRecord(admin_port=1, root_address="127.0.0.1:2")
-    write_atomically(tmp_path / SYSTEM_FILE_NAME, serialize_system_record(record))
-    assert not runtime_directory.is_running(tmp_path)
-    (tmp_path / runtime_directory.ADMIN_PID_NAME).write_text(f"{os.getpid()} 1")
-    assert not runtime_directory.is_running(tmp_path)
+    record = ActorSystemRecord(admin_port=1, root_address="127.0.0.1:2")
+    write_atomically(tmp_path / ACTOR_SYSTEM_FILE_NAME, serialize_system_record(record))
+    assert not runtime_directory.is_cluster_running(tmp_path)
+    (tmp_path / runtime_directory.ACTOR_SYSTEM_PID_FILE_NAME).write_text(f"{os.getpid()} 1")
+    assert not runtime_directory.is_cluster_running(tmp_path)
     ticks = Path("/proc/self/stat").read_text().rpartition(")")[2].split()[19]
-    (tmp_path / runtime_directory.ADMIN_PID_NAME).write_text(f"{os.getpid()} {ticks}")
-    assert runtime_directory.is_running(tmp_path)
+    (tmp_path / runtime_directory.ACTOR_SYSTEM_PID_FILE_NAME).write_text(f"{os.getpid()} {ticks}")
+    assert runtime_directory.is_cluster_running(tmp_path)

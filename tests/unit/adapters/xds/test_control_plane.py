@@ -20,7 +20,7 @@ from support.running_balancer import RunningBalancer
 from testbed.ports import free_port
 from testbed.waiting import wait_until
 
-from quaestor_actors.adapters.xds.call_reports import DELAY_AFTER_REPORT_S, MAX_ENTRIES
+from quaestor_actors.adapters.xds.call_reports import DELAY_AFTER_REPORT_S, MAX_REPORT_ENTRIES
 from quaestor_actors.core.spec import XdsSpec
 from quaestor_actors.core.xds.clients import Rejection, XdsRejected
 from quaestor_actors.core.xds.stream import ResourceKind
@@ -124,7 +124,7 @@ def test__reports_of_calls__are_read_slowly_and_in_part(start: Start, servers: l
     report = lrs_pb2.LoadStatsRequest()
     report.cluster_stats.add(cluster_name="Unknown").upstream_locality_stats.add(total_error_requests=1)
     entries = report.cluster_stats.add(cluster_name="Worker").upstream_locality_stats
-    for _ in range(2 * MAX_ENTRIES):
+    for _ in range(2 * MAX_REPORT_ENTRIES):
         entries.add(total_successful_requests=1).locality.zone = f"127.0.0.1:{servers[0].port}"
     requests = [b"", report.SerializeToString(), b"", b"\xff"]
     with grpc.insecure_channel(f"127.0.0.1:{port}") as channel:
@@ -136,7 +136,7 @@ def test__reports_of_calls__are_read_slowly_and_in_part(start: Start, servers: l
         assert time.monotonic() - began >= 2 * DELAY_AFTER_REPORT_S
     status = balancer.status_of(one)
     assert status is not None
-    assert status.errors.total_calls == (MAX_ENTRIES - 1, 0)
+    assert status.errors.total_calls == (MAX_REPORT_ENTRIES - 1, 0)
 
 
 def test__client_with_a_certificate__is_served(start: Start, port: int, tmp_path: Path) -> None:

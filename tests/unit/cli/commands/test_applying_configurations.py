@@ -17,7 +17,7 @@ from testbed.command_line import quaestor
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.operator import PlanReply, PlanRequest, ScaleRequest
 from quaestor_actors.core.changes.history import FILES_SAVED_ORIGIN
-from quaestor_actors.operations.queries.configuration import read_cluster
+from quaestor_actors.operations.queries.configuration import read_cluster_config
 
 CONFIGURATION = """
 clusterConfig:
@@ -59,7 +59,7 @@ def file(tmp_path: Path) -> Path:
 @pytest.fixture
 def commanded(file: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> Iterator[CommandedTree]:
     """Run the cluster of the file; the parameter is whether its launcher keeps a history, unlike one of 0.1.0."""
-    with commanded_tree(file.parent, read_cluster(file.parent).spec, monkeypatch) as running:
+    with commanded_tree(file.parent, read_cluster_config(file.parent).spec, monkeypatch) as running:
         if getattr(request, "param", True):
             running.note_configuration("launched")
         yield running

@@ -12,7 +12,7 @@ from testbed.command_line import Answer, quaestor
 from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, HistoryStore
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE
 from quaestor_actors.core.states import ConfigurationOutcome
-from quaestor_actors.operations.queries.configuration import read_cluster
+from quaestor_actors.operations.queries.configuration import read_cluster_config
 
 TEXT = "clusterConfig: {name: demo}\nagents: [{agentType: Worker, executablePath: /bin/sleep, processCount: %d}]\n"
 
@@ -34,7 +34,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         (3, ConfigurationOutcome.GOOD),
     ):
         (folder / CLUSTER_FILE).write_text(TEXT % count)
-        entry = history.add_entry(read_cluster(folder).configuration, by="anna", how="apply")
+        entry = history.add_entry(read_cluster_config(folder).configuration, by="anna", how="apply")
         history.record_result(entry, result)
     return folder
 
@@ -73,7 +73,7 @@ def test__stored_file__is_printed_as_it_was(folder: Path) -> None:
     (folder / CLUSTER_FILE).write_text(balanced)
     (folder / LOAD_BALANCER_FILE).write_bytes(b"loadBalancerConfig: {port: 5155} # \xe9\r\n")
     history = HistoryStore(folder.parent / "log" / "demo" / HISTORY_DIRECTORY_NAME)
-    history.add_entry(read_cluster(folder).configuration, by="anna", how="apply")
+    history.add_entry(read_cluster_config(folder).configuration, by="anna", how="apply")
     assert shown("4", "--files", CLUSTER_FILE).out == balanced
     answer = shown("4", "--files")
     assert (answer.code, answer.out) == (2, "")

@@ -14,11 +14,11 @@ from hypothesis import strategies as st
 from support.profiles import examples
 from testbed.command_line import Answer, quaestor
 
-from quaestor_actors.cli.commands.init import build_starter
+from quaestor_actors.cli.commands.init import build_initial_config
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, load_cluster
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
-from quaestor_actors.operations.views.starter import render_starter_config
+from quaestor_actors.operations.views.starter import render_initial_config
 
 PROGRAMS = ("python", "python3", "pytho3", "node", "java", "uvicorn", "server", "redis-server")
 EXAMPLE = "quaestor init --service Greeter -- python server.py {Port}"
@@ -243,11 +243,11 @@ def test__any_words__are_refused_or_reach_the_program(
     command = (f"X={variable}", "sh", *arguments)
     folder = tmp_path_factory.getbasetemp() / cluster
     try:
-        starter = build_starter(command, services=tuple(services), count=2, directory=folder, environ=os.environ)
+        starter = build_initial_config(command, services=tuple(services), count=2, directory=folder, environ=os.environ)
     except click.UsageError:
         return
     place = tmp_path_factory.mktemp("written")
-    (place / CLUSTER_FILE).write_text(render_starter_config(starter), encoding="utf-8")
+    (place / CLUSTER_FILE).write_text(render_initial_config(starter), encoding="utf-8")
     agent = load_cluster(place, environ=os.environ).spec.agents[0]
     assert shlex.split(agent.arguments) == arguments
     assert dict(agent.environment) == {"X": variable}

@@ -135,7 +135,7 @@ def test__strange_paths__reach_systemd_unchanged(open_directory: Path) -> None:
 @pytest.mark.parametrize("name", ["a:b", "it's %n ${HOME};#\\"])
 def test__strange_cluster_name__reaches_systemd_unchanged(open_directory: Path, name: str) -> None:
     service = replace(BASE, name="quaestor-a:b", spec=ClusterSpec(name=name), program=Path("/bin/true"))
-    text = render_unit_file(replace(service, config_directory=open_directory, run_as=OTHER_USER))
+    text = render_unit_file(replace(service, config_directory=open_directory, run_as_user=OTHER_USER))
     unit = open_directory / "quaestor-a:b.service"
     # This test uses a user's own manager, which cannot start a service as another user.
     unit.write_text(text.replace(f"User={OTHER_USER}\n", ""))

@@ -12,7 +12,7 @@ from testbed.command_line import quaestor
 from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, HistoryStore
 from quaestor_actors.config import CLUSTER_FILE
 from quaestor_actors.core.states import ConfigurationOutcome
-from quaestor_actors.operations.queries.configuration import read_cluster
+from quaestor_actors.operations.queries.configuration import read_cluster_config
 
 TEXT = """
 clusterConfig: {name: demo}
@@ -28,9 +28,10 @@ def commanded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Comma
     for count in (1, 2, 3):
         (tmp_path / CLUSTER_FILE).write_text(TEXT % count)
         history.record_result(
-            history.add_entry(read_cluster(tmp_path).configuration, by="anna", how="apply"), ConfigurationOutcome.GOOD
+            history.add_entry(read_cluster_config(tmp_path).configuration, by="anna", how="apply"),
+            ConfigurationOutcome.GOOD,
         )
-    with commanded_tree(tmp_path, read_cluster(tmp_path).spec, monkeypatch) as running:
+    with commanded_tree(tmp_path, read_cluster_config(tmp_path).spec, monkeypatch) as running:
         running.note_configuration()
         yield running
 

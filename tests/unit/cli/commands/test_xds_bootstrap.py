@@ -21,7 +21,7 @@ from quaestor_actors.core.xds.bootstrap import (
     ControlPlaneTarget,
     build_bootstrap_variable,
     build_control_plane_target,
-    join_servers,
+    format_multi_address_target,
 )
 
 SAMPLE = """
@@ -74,7 +74,7 @@ def test__addresses__are_joined_or_else_a_name_is_advised(options: str, expected
 
 def test__balancers_with_tls_and_those_of_members__are_not_joined() -> None:
     plane = ControlPlaneTarget(servers=("10.0.0.1:1", "10.0.0.2:1"), cluster="demo")
-    assert join_servers(replace(plane, has_tls=True)) is None
+    assert format_multi_address_target(replace(plane, has_tls=True)) is None
     assert "ipv4" not in build_bootstrap_variable(plane, "Worker/1")[BOOTSTRAP_VARIABLE]
 
 

@@ -15,8 +15,13 @@ from quaestor_actors.cli.doctor.peers import (
     check_machine_names,
 )
 from quaestor_actors.core.etcd.space import DATABASE_FULL_MESSAGE
-from quaestor_actors.operations.views.peers import GroupView, build_peers_listing, format_group_lines, parse_groups
-from quaestor_actors.operations.views.peers_etcd import format_store_problems, parse_store, parse_stores
+from quaestor_actors.operations.views.peers import (
+    GroupView,
+    build_peers_listing,
+    format_group_status_lines,
+    parse_groups,
+)
+from quaestor_actors.operations.views.peers_etcd import format_etcd_problems, parse_group_etcd, parse_group_etcds
 
 
 def groups(*stores: dict[str, Any]) -> tuple[GroupView, ...]:
@@ -41,8 +46,8 @@ def test__group_on_standby__has_no_member_that_may_lead() -> None:
 
 
 def test__full_etcd__is_not_called_silent() -> None:
-    full = parse_store(store(trouble=f"a:1 {DATABASE_FULL_MESSAGE}"))
-    assert "is full, and no member can join" in format_store_problems([full], NOW)[0]
+    full = parse_group_etcd(store(trouble=f"a:1 {DATABASE_FULL_MESSAGE}"))
+    assert "is full, and no member can join" in format_etcd_problems([full], NOW)[0]
     assert next(check_built_in_etcd(full)).what.startswith("etcd is full, so no member can join")
 
 
@@ -82,7 +87,7 @@ def test__group_in_two_etcds__has_two_leaders() -> None:
 def test__etcd_of_the_daemon__has_a_remedy_that_fits(
     fields: dict[str, Any], severity: str, what: str, remedy: str
 ) -> None:
-    (finding,) = check_built_in_etcd(parse_store(store(**fields)))
+    (finding,) = check_built_in_etcd(parse_group_etcd(store(**fields)))
     assert finding.severity == severity
     assert what in finding.what
     assert remedy in finding.remedy
@@ -90,7 +95,10 @@ def test__etcd_of_the_daemon__has_a_remedy_that_fits(
 
 def test__sound_etcd_of_the_daemon__has_no_findings() -> None:
     three = [host(number, "serves") for number in range(1, 4)]
-    assert [*check_built_in_etcd(parse_store(store())), *check_built_in_etcd(parse_store(store(hosts=three)))] == []
+    assert [
+        *check_built_in_etcd(parse_group_etcd(store())),
+        *check_built_in_etcd(parse_group_etcd(store(hosts=three))),
+    ] == []
 
 
 def test__two_machines_of_one_name__are_found() -> None:
@@ -127,14 +135,14 @@ def test__etcd_that_does_not_answer__leaders_are_known_until_the_end_of_the_leas
 
 def test__many_groups__those_without_a_leader_come_first_and_the_rest_is_counted() -> None:
     many = [group(f"g{number}", peer("a", "leads"), leader="a") for number in range(9)]
-    lines = format_group_lines(groups(store(*many, group("lost", peer("a", "standby")))), (), NOW)
+    lines = format_group_status_lines(groups(store(*many, group("lost", peer("a", "standby")))), (), NOW)
     assert lines[0] == "group lost: no leader (all its members are on standby), 1 member, 1 standby"
     assert lines[-1] == "5 more: `quaestor peers` shows all groups"
     assert len(lines) == 6
 
 
 def test__status_lines__of_groups_of_every_kind() -> None:
-    assert format_group_lines(parse_groups(TROUBLED), parse_stores(TROUBLED), NOW) == (
+    assert format_group_status_lines(parse_groups(TROUBLED), parse_group_etcds(TROUBLED), NOW) == (
         "etcd (the peers daemon's own) does not answer, and no member here leads: no connection: Connection refused",
         "group bank: no leader (etcd does not answer), 1 member, 1 standby",
         "group jobs: no leader (etcd does not answer), 1 member",
@@ -145,7 +153,7 @@ def test__status_lines__of_groups_of_every_kind() -> None:
 
 def test__a_built_in_etcd_that_is_nearly_full__is_in_the_list_and_a_finding() -> None:
     space = {"size_bytes": 9, "used_bytes": 8, "quota_bytes": 10, "has_alarm": False, "of_a_later_version": 1}
-    view = parse_store({**store(), "space": space})
+    view = parse_group_etcd({**store(), "space": space})
     (finding,) = check_built_in_etcd(view)
     assert (finding.severity, finding.remedy) == ("warning", "delete data of its shared states")
-    assert ["is nearly full" in line for line in format_store_problems([view], NOW)] == [True]
+    assert ["is nearly full" in line for line in format_etcd_problems([view], NOW)] == [True]

@@ -11,7 +11,7 @@ from support.listings import EXPLAINED, MEASURED, NOW, TROUBLED, member
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.cli.terminal.top_screen import (
     KeyEffect,
-    Page,
+    TopPage,
     TopState,
     Viewport,
     handle_key,
@@ -24,7 +24,7 @@ from quaestor_actors.cli.terminal.top_screen import (
 )
 from quaestor_actors.operations.views.explain import build_explain_listing
 from quaestor_actors.operations.views.listing import OutputFormat, OutputListing, render_listing
-from quaestor_actors.operations.views.text import measure_width
+from quaestor_actors.operations.views.text import measure_display_width
 from quaestor_actors.operations.views.top import SortBy, TopRow, build_top_listing
 from quaestor_actors.operations.views.wrapping import strip_colours, wrap_coloured_line
 
@@ -51,7 +51,7 @@ def page(listing: OutputListing[TopRow], state: TopState, *, width: int = 80, he
         listing, state, heading="12:00:00", now=NOW, width=width, height=height, has_colours=True
     )
     assert len(lines) == height
-    assert max(measure_width(strip_colours(line)) for line in lines) <= width
+    assert max(measure_display_width(strip_colours(line)) for line in lines) <= width
     return [strip_colours(f"<{line}>" if line.startswith("\x1b[7m") else line) for line in lines]
 
 
@@ -94,18 +94,18 @@ def test__question__keeps_its_member_when_that_is_gone() -> None:
 
 
 def test__outcome__stays_until_it_is_settled_and_seen() -> None:
-    state = TopState(message="restart Worker/1: stopping", is_message_final=False)
-    assert after(state, "down").message == state.message
-    assert not after(replace(state, is_message_final=True), "down").message
+    state = TopState(status_message="restart Worker/1: stopping", is_message_final=False)
+    assert after(state, "down").status_message == state.status_message
+    assert not after(replace(state, is_message_final=True), "down").status_message
 
 
 def test__q__goes_back_before_it_ends() -> None:
     assert handle_key(TopState(), "q", MEMBERS)[1] is KeyEffect.QUIT
-    for key, opened in (("enter", Page.LOG), ("e", Page.WHY), ("?", Page.HELP), ("h", Page.HELP)):
+    for key, opened in (("enter", TopPage.LOG), ("e", TopPage.WHY), ("?", TopPage.HELP), ("h", TopPage.HELP)):
         state = after(TopState(), key)
         assert state.page is opened
         assert handle_key(state, "q", MEMBERS) == (
-            replace(state, page=Page.MEMBERS, scroll_position=None),
+            replace(state, page=TopPage.MEMBERS, scroll_position=None),
             KeyEffect.NOTHING,
         )
 
@@ -158,7 +158,7 @@ def test__what_to_do__is_on_the_first_screen_of_an_explanation() -> None:
 
 
 def test__help__fits_the_usual_terminal() -> None:
-    shown = render_help_page(TopState(page=Page.HELP), width=80, height=24)
+    shown = render_help_page(TopState(page=TopPage.HELP), width=80, height=24)
     assert len(shown) == 24
     assert not any("…" in line for line in shown)
 
@@ -170,7 +170,7 @@ def test__log__follows_new_lines_until_it_is_scrolled() -> None:
         return render_text_page("log", state, seen, width=80, height=7)[2:5]
 
     seen = Viewport(members=(), rows=wrap_text_rows([f"line {number}" for number in range(10)], 80), page_size=3)
-    state = TopState(selected_member="Worker/1", page=Page.LOG)
+    state = TopState(selected_member="Worker/1", page=TopPage.LOG)
     assert shown(state, 10) == ["line 7", "line 8", "line 9"]
     assert shown(state, 12) == ["line 9", "line 10", "line 11"]
     scrolled = after(state, "up", "page up", seen=seen)

@@ -10,7 +10,7 @@ import pytest
 from support.listings import listings
 
 from quaestor_actors.cli.terminal.screen import Screen
-from quaestor_actors.cli.terminal.watch_mode import watch
+from quaestor_actors.cli.terminal.watch_mode import watch_listing
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.views.listing import OutputFormat, OutputListing
 
@@ -35,7 +35,7 @@ def looks(*outcomes: OutputListing[Any] | BaseException) -> Callable[[], OutputL
 def watched(form: OutputFormat, screen: Screen, *outcomes: OutputListing[Any] | BaseException) -> None:
     """Watch until Ctrl+C is among the outcomes."""
     with pytest.raises(KeyboardInterrupt):
-        watch(looks(*outcomes, KeyboardInterrupt()), form, interval_s=0.001, screen=lambda: screen)
+        watch_listing(looks(*outcomes, KeyboardInterrupt()), form, interval_s=0.001, screen=lambda: screen)
 
 
 def test__outage__and_its_end_are_reported_once(capsys: pytest.CaptureFixture[str]) -> None:
@@ -56,7 +56,7 @@ def test__outage__in_place__keeps_the_last_answer_below_a_message(capsys: pytest
 
 def test__first_look__fails_like_without_watching() -> None:
     with pytest.raises(NotRunningError):
-        watch(looks(NotRunningError("gone")), OutputFormat.TABLE, interval_s=0.001, screen=lambda: APPENDED)
+        watch_listing(looks(NotRunningError("gone")), OutputFormat.TABLE, interval_s=0.001, screen=lambda: APPENDED)
 
 
 def test__machine_forms__are_concatenated(capsys: pytest.CaptureFixture[str]) -> None:

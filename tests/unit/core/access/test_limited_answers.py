@@ -6,13 +6,13 @@ from typing import Any
 
 import pytest
 
-from quaestor_actors.core.access.limited_answers import HIDDEN_PLACEHOLDER, AnswerFilter
+from quaestor_actors.core.access.limited_answers import HIDDEN_PLACEHOLDER, TokenResponseFilter
 
 NAMES = frozenset({"Web", "Web-Admin", "We", "Pay roll", "serving", "2026"})
 
 
 def limit(schema: str, document: dict[str, Any]) -> list[Any]:
-    return AnswerFilter(["web"], lambda: NAMES).apply(schema, [document])
+    return TokenResponseFilter(["web"], lambda: NAMES).apply(schema, [document])
 
 
 def test__schema_without_a_rule__shows_nothing() -> None:

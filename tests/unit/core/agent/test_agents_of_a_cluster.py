@@ -117,7 +117,7 @@ def test__report__of_an_unknown_agent__changes_nothing() -> None:
 
 
 def report(*members: SupervisedMember, phase: AgentPhase = AgentPhase.RUNNING) -> AgentReport:
-    state = group.create_group({each.member_id: "f1" for each in members})
+    state = group.create_agent_state({each.member_id: "f1" for each in members})
     return cluster_agents.build_agent_report(
         replace(state, phase=phase, members={each.member_id: each for each in members})
     )
@@ -126,7 +126,7 @@ def report(*members: SupervisedMember, phase: AgentPhase = AgentPhase.RUNNING) -
 UP = {"process": ProcessId(pid=1, start_ticks=1)}
 SERVES = SupervisedMember(member_id="W/1", state=MemberState.SERVING, process=UP["process"])
 STARTS = SupervisedMember(member_id="W/2", state=MemberState.STARTING, process=UP["process"])
-DONE = SupervisedMember(member_id="W/3", state=MemberState.STOPPED, completed=True, wanted=False)
+DONE = SupervisedMember(member_id="W/3", state=MemberState.STOPPED, completed=True, should_run=False)
 
 
 def test__report_of__group__all_members_must_have_reached_it() -> None:
@@ -138,7 +138,7 @@ def test__report_of__group__all_members_must_have_reached_it() -> None:
 
 
 def test__report_of__foreign_process_of_another_user__has_started() -> None:
-    assert STARTED in report(replace(SERVES, process=None, foreign=True)).met_conditions
+    assert STARTED in report(replace(SERVES, process=None, has_foreign_process=True)).met_conditions
 
 
 def test__report_of__waiting_group__has_reached_nothing() -> None:
@@ -146,7 +146,7 @@ def test__report_of__waiting_group__has_reached_nothing() -> None:
 
 
 def test__report_of__group_that_gave_up__carries_its_reason() -> None:
-    state = group.decide_group(group.create_group({"W/1": "f1"}), [StartAll()], 0.0, MemberRules(), 0.5)[0]
+    state = group.apply_agent_events(group.create_agent_state({"W/1": "f1"}), [StartAll()], 0.0, MemberRules(), 0.5)[0]
     found = cluster_agents.build_agent_report(replace(state, phase=AgentPhase.GAVE_UP, reason="too many restarts"))
     assert (found.phase, found.reason) == (AgentPhase.GAVE_UP, "too many restarts")
 

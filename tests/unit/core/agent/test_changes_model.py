@@ -31,7 +31,7 @@ class Walk:
             start_concurrency=random.choice([None, 1, 2]),
             max_unavailable=random.choice([1, 2]),
             max_surge=random.choice([0, 1, 2]),
-            settle_s=random.choice([0.0, 5.0]),
+            settle_time_s=random.choice([0.0, 5.0]),
         )
         self.agent.begin(rules=rules, configured=self.specification(), gate_open=True, draw=0.5)
         self.changes = [self.change, self.well, self.well, self.time, self.ends, self.ends, self.verdict, self.dies]
@@ -88,7 +88,7 @@ class Walk:
         self.agent.a_member_at_rest_has_no_process_and_did_not_fail_by_being_stopped()
         self.agent.everything_has_a_reason()
         both = [each for each in self.agent.group.all_processes if each.member_id in {"W/1", to_successor_id("W/1")}]
-        numbers = [each.incarnation for each in both if each.state in LIVE_STATES and not each.foreign]
+        numbers = [each.incarnation for each in both if each.state in LIVE_STATES and not each.has_foreign_process]
         assert len(numbers) == len(set(numbers)), "two processes of a member have one number"
 
 
@@ -104,7 +104,7 @@ def test__changes__any_order_of_faults__every_rule_holds(first: int) -> None:
 
 def test__changes__no_fault__a_serving_member_is_never_away() -> None:
     walk = Walk(0)
-    walk.agent.kept_by = MemberRules(max_surge=1, settle_s=5.0, drain_s=3.0)
+    walk.agent.kept_by = MemberRules(max_surge=1, settle_time_s=5.0, drain_s=3.0)
     for _ in range(12):
         walk.change()
         for _ in range(15):

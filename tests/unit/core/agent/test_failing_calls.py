@@ -13,22 +13,22 @@ from support.profiles import examples
 
 from quaestor_actors.core.agent import failing_calls
 from quaestor_actors.core.agent.failing_calls import (
-    CALL_POLL_INTERVAL_S,
-    FEW_CALLS_WAIT_S,
+    CALL_COUNT_POLL_INTERVAL_S,
+    MAX_WAIT_FOR_MORE_CALLS_S,
     CallCountSnapshot,
     CallMonitorState,
     LocationVersion,
-    WatchedLocation,
+    MonitoredLocation,
 )
 from quaestor_actors.core.agent.trial import Trial
 from quaestor_actors.core.balancing.ejection import CallCounts
 from quaestor_actors.core.member.state import SupervisedMember
-from quaestor_actors.core.offer_question import CountedCalls
+from quaestor_actors.core.offer_question import LocationCallCounts
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.states import MemberState
 
-OLD = WatchedLocation(("Web", "old:1"), LocationVersion.OLD, "Web/2", 1)
-NEW = WatchedLocation(("Web", "new:1"), LocationVersion.NEW, "Web/1", 2)
+OLD = MonitoredLocation(("Web", "old:1"), LocationVersion.OLD, "Web/2", 1)
+NEW = MonitoredLocation(("Web", "new:1"), LocationVersion.NEW, "Web/1", 2)
 GOOD, BAD = CallCounts(50, 0), CallCounts(50, 50)
 
 
@@ -48,10 +48,10 @@ class Balancers:
         for address, calls in (("old:1", old), ("new:1", new)):
             self.totals[source, address] = self.totals[source, address].add(calls)
 
-    def look(self, new: WatchedLocation = NEW, *, ejected: tuple[str, ...] = ()) -> None:
-        self.now += CALL_POLL_INTERVAL_S
+    def look(self, new: MonitoredLocation = NEW, *, ejected: tuple[str, ...] = ()) -> None:
+        self.now += CALL_COUNT_POLL_INTERVAL_S
         counted = tuple(
-            CountedCalls(
+            LocationCallCounts(
                 service="Web",
                 address=address,
                 source=source,
@@ -63,8 +63,8 @@ class Balancers:
             for source in self.sources
             for address in ("old:1", "new:1")
         )
-        look = CallCountSnapshot(watched_locations=(OLD, new), call_counts=counted)
-        self.watch, failures = failing_calls.judge_calls(self.watch, look, self.now, has_stopped_old=False)
+        look = CallCountSnapshot(monitored_locations=(OLD, new), call_counts=counted)
+        self.watch, failures = failing_calls.compare_error_rates(self.watch, look, self.now, has_stopped_old=False)
         self.failure = self.failure or failures.get(new, "")
 
     def run(self, looks: int, *, old: CallCounts = GOOD, new: CallCounts = GOOD) -> None:
@@ -75,7 +75,7 @@ class Balancers:
 
     @property
     def has_doubt(self) -> bool:
-        return failing_calls.has_doubt(self.watch, self.now)
+        return failing_calls.should_wait_for_more_calls(self.watch, self.now)
 
 
 @pytest.mark.parametrize(("is_from_server", "calls"), [(False, 300), (True, 150)], ids=["clients", "server"])
@@ -107,7 +107,7 @@ def test__doubt_without_enough_calls__holds_the_change_up_only_for_a_while() -> 
     balancers = Balancers()
     balancers.run(1, old=CallCounts(4, 0), new=CallCounts(4, 4))
     assert balancers.has_doubt
-    balancers.run(round(FEW_CALLS_WAIT_S / CALL_POLL_INTERVAL_S), old=CallCounts(), new=CallCounts())
+    balancers.run(round(MAX_WAIT_FOR_MORE_CALLS_S / CALL_COUNT_POLL_INTERVAL_S), old=CallCounts(), new=CallCounts())
     assert (balancers.has_doubt, balancers.failure) == (False, "")
 
 
@@ -142,7 +142,7 @@ def test__shared_port__an_ejection_that_begins_with_the_successor_is_its_own() -
 
 def test__looks_of_a_supervisor_are_lost__the_next_one_waits_for_calls_but_not_for_ever() -> None:
     balancers = Balancers()
-    balancers.watch = CallMonitorState(is_resumed=True)
+    balancers.watch = CallMonitorState(has_lost_earlier_polls=True)
     balancers.run(9, old=CallCounts(), new=CallCounts())
     assert balancers.has_doubt
     balancers.run(2, old=CallCounts(), new=CallCounts())
@@ -208,12 +208,12 @@ def test__ejected_process_without_further_calls__fails_unless_the_old_version_is
 
 def test__two_processes_on_one_port__are_of_neither_version() -> None:
     change = Trial(
-        goal_fingerprints={"Web/1": "new", "Web/2": "new"}, previous_fingerprints={"Web/1": "old", "Web/2": "old"}
+        target_fingerprints={"Web/1": "new", "Web/2": "new"}, previous_fingerprints={"Web/1": "old", "Web/2": "old"}
     )
     process = ProcessId(pid=7, start_ticks=1)
     first = SupervisedMember(member_id="Web/1", state=MemberState.SERVING, fingerprint="old", port=1, process=process)
     second, successor = replace(first, member_id="Web/2", port=2), replace(first, member_id="Web/1+", fingerprint="new")
-    found = failing_calls.list_compared_processes(change, [first, second, successor])
+    found = failing_calls.list_processes_to_compare(change, [first, second, successor])
     assert found == [(second, LocationVersion.OLD), (successor, LocationVersion.BOTH)]
 
 

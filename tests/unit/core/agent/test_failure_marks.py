@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from support.agent_story import RULES, Story, by_name
 
-from quaestor_actors.core.agent.events import list_group_events
+from quaestor_actors.core.agent.events import list_state_change_events
 from quaestor_actors.core.agent.state import Event, MembersReconfigured, ReplaceAll, RestartMember, RestartRolling
 from quaestor_actors.core.member.state import StartRequested, StopRequested
 from quaestor_actors.core.restart import RestartType
@@ -18,7 +18,7 @@ CALM = replace(RULES, backoff=replace(RULES.backoff, stable_s=30.0))
 
 def marks(story: Story) -> tuple[str, float | None, float | None, int]:
     member = story.member()
-    return member.cause, member.failed_at, member.failing_since, member.failures
+    return member.cause, member.failed_at, member.failing_since, member.consecutive_failures
 
 
 def test__ends_in_a_row__the_first_and_the_last_time_are_known() -> None:
@@ -56,7 +56,7 @@ def test__restart_by_hand__is_a_new_beginning(by_hand: Event) -> None:
 
 def test__start_by_hand__while_it_waits__is_a_new_beginning() -> None:
     story = Story(CALM).exited().spawned(1).exited()
-    assert (story.states, story.member().failures) == ([MemberState.BACKING_OFF], 2)
+    assert (story.states, story.member().consecutive_failures) == ([MemberState.BACKING_OFF], 2)
     assert marks(story.fact(1, StartRequested())) == ("", None, None, 0)
 
 
@@ -71,7 +71,7 @@ def test__event__says_that_the_member_has_failed() -> None:
     story = Story(CALM)
     before = story.group
     failed, restarted = story.exited().group, story.serving().group
-    assert [each.failed for each in list_group_events(before, failed, agent="W", at=0)] == [True]
-    assert [each.failed for each in list_group_events(failed, restarted, agent="W", at=0)] == [None]
+    assert [each.failed for each in list_state_change_events(before, failed, agent="W", at=0)] == [True]
+    assert [each.failed for each in list_state_change_events(failed, restarted, agent="W", at=0)] == [None]
     by_hand = story.feed(RestartMember(member_id="W/1", reason="restarted by hand")).group
-    assert [each.failed for each in list_group_events(restarted, by_hand, agent="W", at=0)] == [None]
+    assert [each.failed for each in list_state_change_events(restarted, by_hand, agent="W", at=0)] == [None]

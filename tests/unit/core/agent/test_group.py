@@ -12,9 +12,9 @@ from quaestor_actors.core.agent import group
 from quaestor_actors.core.agent.state import (
     DeadlinesDue,
     Event,
-    GateOpened,
     MemberFactReported,
     MembersReconfigured,
+    MemberStartsAllowed,
     ReplaceAll,
     RestartMember,
     StartAll,
@@ -57,7 +57,7 @@ class Story(AgentStory):
 
     def resume(self, *alive: int) -> Self:
         names = [f"W/{number}" for number in alive]
-        self.group, self.effects = group.resume_group(self.group, names, self.now, self.rules, self.draw)
+        self.group, self.effects = group.resume_agent_state(self.group, names, self.now, self.rules, self.draw)
         return self
 
     def exited(self, *numbers: int) -> Self:
@@ -104,22 +104,22 @@ def test__start_concurrency__not_probed__all_at_once() -> None:
 
 
 def test__gate__closed__members_wait_until_it_opens() -> None:
-    story = Story(start=StartAll(is_gate_open=False))
+    story = Story(start=StartAll(can_start_members=False))
     assert (story.group.phase, story.states, story.effects) == (AgentPhase.WAITING, [PENDING, PENDING], ())
     assert story.fact(1, StartRequested()).states == [PENDING, PENDING]
-    assert story.feed(GateOpened()).of(SpawnProcess) == ["W/1", "W/2"]
+    assert story.feed(MemberStartsAllowed()).of(SpawnProcess) == ["W/1", "W/2"]
     assert story.group.phase is AgentPhase.RUNNING
 
 
 def test__gate__closed_again_for_a_successor__keeps_what_serves() -> None:
-    story = Story().serving(1, 2).resume(1, 2).feed(StartAll(is_gate_open=False, is_fresh_launch=False))
+    story = Story().serving(1, 2).resume(1, 2).feed(StartAll(can_start_members=False, is_fresh_launch=False))
     assert (story.group.phase, story.states) == (AgentPhase.WAITING, [SERVING, SERVING])
     assert story.exited(1).states == [PENDING, SERVING]
-    assert story.feed(GateOpened()).states == [STARTING, SERVING]
+    assert story.feed(MemberStartsAllowed()).states == [STARTING, SERVING]
 
 
 def test__gate__closed__giving_up_and_a_start_by_hand_do_not_open_it() -> None:
-    story = Story(FRAGILE).serving(1, 2).feed(StartAll(is_gate_open=False, is_fresh_launch=False)).exited(1)
+    story = Story(FRAGILE).serving(1, 2).feed(StartAll(can_start_members=False, is_fresh_launch=False)).exited(1)
     assert story.group.phase is AgentPhase.GAVE_UP
     story.exited(2).fact(1, StartRequested())
     assert (story.group.phase, story.states) == (AgentPhase.WAITING, [PENDING, FAILED])
@@ -129,7 +129,7 @@ def test__start_all__fresh__also_starts_what_rested() -> None:
     story = Story(FRAGILE).serving(1, 2).fact(1, StopRequested()).exited(1, 2)
     assert story.states == [STOPPED, FAILED]
     assert story.feed(StartAll(is_fresh_launch=False)).states == [STOPPED, FAILED]
-    story.group = group.release_group(story.group)
+    story.group = group.mark_agent_unsupervised(story.group)
     assert story.feed(StartAll()).states == [STARTING, STARTING]
 
 
@@ -162,7 +162,7 @@ def test__stop_all__asks_every_member_at_once() -> None:
     story = Story(members=3).serving(1, 2, 3).feed(StopAll(reason="cluster stop"))
     assert story.of(TerminateProcess) == ["W/1", "W/2", "W/3"]
     assert story.group.phase is AgentPhase.STOPPING
-    assert not group.are_all_stopped(story.group)
+    assert not group.are_all_members_stopped(story.group)
 
 
 def test__stop_all__by_force__kills_also_what_was_asked_before() -> None:
@@ -173,10 +173,10 @@ def test__stop_all__by_force__kills_also_what_was_asked_before() -> None:
 def test__stop_all__then_every_end__leaves_all_stopped_and_nothing_to_wait_for() -> None:
     story = Story().serving(1, 2).feed(StopAll(reason="cluster stop"))
     for number in (1, 2):
-        assert not group.are_all_stopped(story.group)
+        assert not group.are_all_members_stopped(story.group)
         assert story.exited(number).of(SpawnProcess) == []
-    assert group.are_all_stopped(story.group)
-    assert group.find_next_deadline(story.group) is None
+    assert group.are_all_members_stopped(story.group)
+    assert group.find_next_agent_deadline(story.group) is None
 
 
 @pytest.mark.parametrize(
@@ -186,13 +186,13 @@ def test__stop_all__then_every_end__leaves_all_stopped_and_nothing_to_wait_for()
         RestartMember(member_id="W/1", reason="by hand"),
         ReplaceAll(reason="afresh"),
         MembersReconfigured(configured_fingerprints=by_name("f2", 3)),
-        GateOpened(),
+        MemberStartsAllowed(),
     ],
 )
 def test__stopping__nothing_but_a_fresh_start_starts_anything(event: Event) -> None:
     story = Story().serving(1, 2).feed(StopAll(reason="cluster stop")).exited(1).feed(event).exited(2)
     assert story.of(SpawnProcess) == []
-    assert group.are_all_stopped(story.group)
+    assert group.are_all_members_stopped(story.group)
 
 
 # By hand
@@ -251,7 +251,7 @@ def test__scale_up__touches_nobody_else() -> None:
 
 
 def test__scale_up__behind_a_closed_gate__waits_since_it_was_added() -> None:
-    story = Story(members=1, start=StartAll(is_gate_open=False))
+    story = Story(members=1, start=StartAll(can_start_members=False))
     story.now += 7
     story.feed(MembersReconfigured(configured_fingerprints=by_name("f1", 2)))
     assert (story.states, story.group.members["W/2"].since) == ([PENDING, PENDING], story.now)
@@ -309,7 +309,7 @@ def test__scale_up__done__nothing_waits() -> None:
 def test__clock__moves_only_the_members_that_are_due() -> None:
     story = Story(members=1).spawned(1)
     before = story.group
-    assert group.find_next_deadline(before) == story.now + 8.0
+    assert group.find_next_agent_deadline(before) == story.now + 8.0
     assert story.feed(DeadlinesDue(), after_s=7.9).group == before
     assert story.feed(DeadlinesDue(), after_s=0.1).states == [STOPPING]
 
@@ -356,7 +356,9 @@ def test__resume__degraded__is_made_undiscoverable_and_checked() -> None:
 
 
 def test__resume__foreign_of_another_user__is_checked_again() -> None:
-    story = Story(members=1).fact(1, ForeignProcessFound(incarnation=1, process=None, port=5161, holder="somebody"))
+    story = Story(members=1).fact(
+        1, ForeignProcessFound(incarnation=1, process=None, port=5161, process_description="somebody")
+    )
     story.health(Health.SERVING, 1).resume()
     assert (story.states, story.of(StartProbe), story.of(SpawnProcess)) == ([SERVING], ["W/1"], [])
 

@@ -13,14 +13,14 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from support.profiles import examples
 
 from quaestor_actors.core.agent import adoption, group, rolling
-from quaestor_actors.core.agent.adoption import FoundProcess
+from quaestor_actors.core.agent.adoption import TaggedMemberProcess
 from quaestor_actors.core.agent.state import (
     AgentState,
     DeadlinesDue,
     Event,
-    GateOpened,
     MemberFactReported,
     MembersReconfigured,
+    MemberStartsAllowed,
     ReplaceAll,
     RestartMember,
     StartAll,
@@ -28,7 +28,6 @@ from quaestor_actors.core.agent.state import (
 )
 from quaestor_actors.core.member.state import (
     LIVE_STATES,
-    BecameIdle,
     DeregisterMember,
     Effect,
     Fact,
@@ -38,8 +37,10 @@ from quaestor_actors.core.member.state import (
     KillProcess,
     MemberRules,
     MemoryMeasured,
+    ProcessBecameIdle,
     ProcessExited,
     ProcessSpawned,
+    PromoteSuccessor,
     RegisterMember,
     SpawnFailed,
     SpawnProcess,
@@ -48,7 +49,6 @@ from quaestor_actors.core.member.state import (
     StopProbe,
     StopRequested,
     SupervisedMember,
-    SwitchProcesses,
     TerminateProcess,
     WatchIdle,
     strip_successor_suffix,
@@ -75,7 +75,7 @@ some_rules = st.builds(
     restart=st.sampled_from([RestartType.PERMANENT, *RestartType]),
     backoff=st.just(Backoff(stable_s=20.0)),
     recycling_interval_s=st.sampled_from([0.0, 50.0]),
-    recycling_bytes=st.sampled_from([0, 100]),
+    recycling_memory_bytes=st.sampled_from([0, 100]),
     strategy=st.sampled_from(Strategy),
     intensity=st.sampled_from([None, None, Intensity(limit=0, period_s=60), Intensity(limit=2, period_s=20)]),
     auto_shutdown=st.sampled_from([AutoShutdown.NEVER, *AutoShutdown]),
@@ -83,7 +83,7 @@ some_rules = st.builds(
     start_concurrency=st.sampled_from([None, 1, 2]),
     max_unavailable=st.sampled_from([1, 2]),
     max_surge=st.sampled_from([0, 1, 2]),
-    settle_s=st.sampled_from([0.0, 5.0]),
+    settle_time_s=st.sampled_from([0.0, 5.0]),
 )
 gates = st.sampled_from([True, True, False])
 fingerprints = st.lists(st.sampled_from(["f1", "f2"]), min_size=1, max_size=4)
@@ -116,8 +116,8 @@ class GroupMachine(RuleBasedStateMachine):
         self.restarts: list[float] = []
         self.history: list[MemberFactReported] = []
         self.dies_after: int | None = None
-        self.group = group.create_group(configured)
-        self.feed(StartAll(is_gate_open=gate_open))
+        self.group = group.create_agent_state(configured)
+        self.feed(StartAll(can_start_members=gate_open))
         self.all_is_well_for_a_while()
 
     # The supervisor
@@ -125,7 +125,7 @@ class GroupMachine(RuleBasedStateMachine):
     def feed(self, *events: Event) -> None:
         """Decide, write the state, and perform the effects; or die in between."""
         before = self.group
-        self.group, effects = group.decide_group(before, events, self.now, self.kept_by, self.draw)
+        self.group, effects = group.apply_agent_events(before, events, self.now, self.kept_by, self.draw)
         self.watch_step(before, self.group)
         after, self.dies_after = self.dies_after, None
         self.perform(effects[:after])
@@ -150,7 +150,7 @@ class GroupMachine(RuleBasedStateMachine):
                     self.registered.discard((effect.member_id, effect.incarnation))
                 case WatchIdle():
                     self.idle_watched.add((effect.member_id, effect.incarnation))
-                case SwitchProcesses():
+                case PromoteSuccessor():
                     self.processes_switch(effect.member_id)
                 case StopProbe() | StartProbe():
                     pass
@@ -169,27 +169,35 @@ class GroupMachine(RuleBasedStateMachine):
             self.restarts.clear()
         again = WAITING | {MemberState.PENDING}
         kept = [(name, old, after.members[name]) for name, old in before.members.items() if name in after.members]
-        failed = [name for name, old, new in kept if new.failures > old.failures and new.state in again and new.wanted]
+        failed = [
+            name
+            for name, old, new in kept
+            if new.consecutive_failures > old.consecutive_failures and new.state in again and new.should_run
+        ]
         failed = [name for name in failed if not before.trial.is_applied_to_member(before.members[name])]
         alone = self.kept_by.strategy is Strategy.ONE_FOR_ONE
         counted = failed if alone else [name for name in failed if name not in before.held_members][:1]
         self.restarts += [self.now for _ in counted]
         going = [new for _, old, new in kept if old.state is MemberState.SERVING and new.state in GOING]
         well = [each for each in going if each.health in {None, Health.SERVING}]
-        on_purpose = [each for each in well if each.reason.startswith((rolling.CHANGED_REASON, "recycled: "))]
+        on_purpose = [
+            each for each in well if each.reason.startswith((rolling.CONFIGURATION_CHANGED_REASON, "recycled: "))
+        ]
         away = [
             n
             for n, m in after.members.items()
             if n in after.configured_fingerprints and m.state in rolling.UNAVAILABLE_STATES
         ]
         assert not on_purpose or len(away) <= self.kept_by.max_unavailable
-        changed = [each for each in on_purpose if each.reason.startswith(rolling.CHANGED_REASON)]
+        changed = [each for each in on_purpose if each.reason.startswith(rolling.CONFIGURATION_CHANGED_REASON)]
         assert not (changed and self.kept_by.max_surge), "ended before its successor served"
 
     def take_over(self) -> None:
         """Replace the supervisor as its actor does: adopt, resume, apply the configuration, register."""
         found = [
-            FoundProcess(member_id=strip_successor_suffix(name), incarnation=incarnation, port=PORT, process=process)
+            TaggedMemberProcess(
+                member_id=strip_successor_suffix(name), incarnation=incarnation, port=PORT, process=process
+            )
             for name, (incarnation, process) in self.live.items()
         ]
         self.unanswered.clear()
@@ -206,18 +214,18 @@ class GroupMachine(RuleBasedStateMachine):
             rules=self.kept_by,
             change=change,
         )
-        assert not plan.duplicates
-        alive = [each.member_id for each in plan.group.all_processes if each.process in everybody]
-        owners = {each.process: each.member_id for each in plan.group.all_processes}
+        assert not plan.duplicate_processes
+        alive = [each.member_id for each in plan.agent_state.all_processes if each.process in everybody]
+        owners = {each.process: each.member_id for each in plan.agent_state.all_processes}
         self.live = {owners.get(process, name): (number, process) for name, (number, process) in self.live.items()}
         self.asked.clear()
-        before = plan.group
-        self.group, effects = group.resume_group(before, alive, self.now, self.kept_by, self.draw)
+        before = plan.agent_state
+        self.group, effects = group.resume_agent_state(before, alive, self.now, self.kept_by, self.draw)
         self.watch_step(before, self.group)
         self.perform(effects)
         serving = [each for each in self.group.all_processes if each.state is MemberState.SERVING]
         self.registered = {(each.member_id, each.incarnation) for each in serving}
-        self.feed(self.reconfiguration, StartAll(is_fresh_launch=False, is_gate_open=self.gate_open))
+        self.feed(self.reconfiguration, StartAll(is_fresh_launch=False, can_start_members=self.gate_open))
 
     def fact(self, name: str, fact: Fact) -> None:
         self.history.append(MemberFactReported(member_id=name, fact=fact))
@@ -251,7 +259,12 @@ class GroupMachine(RuleBasedStateMachine):
         if name in self.strangers:
             del self.live[name]
             process = self.strangers[name] if self.strangers[name].pid % 2 else None
-            self.fact(name, ForeignProcessFound(incarnation=incarnation, process=process, port=PORT, holder="somebody"))
+            self.fact(
+                name,
+                ForeignProcessFound(
+                    incarnation=incarnation, process=process, port=PORT, process_description="somebody"
+                ),
+            )
         elif answer == "failed":
             del self.live[name]
             self.fact(name, SpawnFailed(incarnation=incarnation, reason="no such file"))
@@ -292,7 +305,7 @@ class GroupMachine(RuleBasedStateMachine):
             self.fact(name, ProcessExited(incarnation=user.incarnation, reason="ended"))
 
     def checkable(self) -> list[SupervisedMember]:
-        up = [each for each in self.group.all_processes if each.process is not None or each.foreign]
+        up = [each for each in self.group.all_processes if each.process is not None or each.has_foreign_process]
         return up if self.kept_by.has_health_check else []
 
     def check(self, each: SupervisedMember, health: Health) -> None:
@@ -319,7 +332,7 @@ class GroupMachine(RuleBasedStateMachine):
 
     def became_idle(self, name: str, incarnation: int) -> None:
         self.idle_watched.discard((name, incarnation))
-        self.fact(name, BecameIdle(incarnation=incarnation, detail="no request"))
+        self.fact(name, ProcessBecameIdle(incarnation=incarnation, detail="no request"))
 
     @rule(data=st.data())
     def member_is_idle(self, data: st.DataObject) -> None:
@@ -377,7 +390,7 @@ class GroupMachine(RuleBasedStateMachine):
                 change_number=self.changes,
                 previous_fingerprints=self.good,
                 max_members=most,
-                has_new_check=has_new_check,
+                has_new_health_check=has_new_check,
             )
         else:
             self.good = configured
@@ -387,7 +400,7 @@ class GroupMachine(RuleBasedStateMachine):
     @rule()
     def gate_opens(self) -> None:
         self.gate_open = True
-        self.feed(GateOpened())
+        self.feed(MemberStartsAllowed())
 
     @rule()
     def agent_starts_afresh(self) -> None:
@@ -401,14 +414,14 @@ class GroupMachine(RuleBasedStateMachine):
         self.feed(StopAll(reason="cluster stop", force=force))
         self.stopped_by_hand.clear()
         self.restarts.clear()
-        self.feed(StartAll(is_gate_open=self.gate_open))
+        self.feed(StartAll(can_start_members=self.gate_open))
 
     # Rules that must hold after each step
 
     @invariant()
     def starting_stays_within_its_limit(self) -> None:
         # A changed health check is tried on a process that has started long ago.
-        tried = [each for each in self.group.successors.values() if each.foreign]
+        tried = [each for each in self.group.successors.values() if each.has_foreign_process]
         starting = [
             each for each in self.group.all_processes if each.state is MemberState.STARTING and each not in tried
         ]
@@ -483,7 +496,9 @@ class GroupMachine(RuleBasedStateMachine):
             return False
         # A member that was given up is away, so others may have to wait for their replacement.
         is_whole = all(each.state is MemberState.SERVING for each in known.values())
-        return not is_whole or all(each.foreign or each.fingerprint == self.configured[n] for n, each in known.items())
+        return not is_whole or all(
+            each.has_foreign_process or each.fingerprint == self.configured[n] for n, each in known.items()
+        )
 
     def change_ends(self) -> None:
         """Wait for the verdict on a change, as the launcher does, and commit it or go back."""
@@ -500,9 +515,9 @@ class GroupMachine(RuleBasedStateMachine):
         self.change_ends()
         assert self.comes_to(self.is_settled), self.group
         self.feed(StopAll(reason="cluster stop"))
-        assert self.comes_to(lambda: group.are_all_stopped(self.group)), self.group
+        assert self.comes_to(lambda: group.are_all_members_stopped(self.group)), self.group
         assert not self.live
-        assert group.find_next_deadline(self.group) is None
+        assert group.find_next_agent_deadline(self.group) is None
 
 
 TestGroup = GroupMachine.TestCase

@@ -6,7 +6,7 @@ import shlex
 
 import pytest
 
-from quaestor_actors.core.agent.known_programs import recognise_command
+from quaestor_actors.core.agent.known_programs import detect_single_instance_program
 
 
 @pytest.mark.parametrize(
@@ -37,4 +37,4 @@ from quaestor_actors.core.agent.known_programs import recognise_command
     ],
 )
 def test__command__is_recognised_by_the_program_that_it_runs(command: str, name: str | None) -> None:
-    assert recognise_command(shlex.split(command)) == name
+    assert detect_single_instance_program(shlex.split(command)) == name

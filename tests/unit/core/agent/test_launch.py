@@ -7,7 +7,12 @@ from dataclasses import MISSING, fields, replace
 import pytest
 
 from quaestor_actors.core.agent import launch
-from quaestor_actors.core.agent.launch import LAUNCH_FIELDS, LaunchSpec, build_launch_spec, compute_fingerprints
+from quaestor_actors.core.agent.launch import (
+    LAUNCH_SPEC_FIELD_NAMES,
+    LaunchSpec,
+    build_launch_spec,
+    compute_launch_fingerprints,
+)
 from quaestor_actors.core.spec import AgentSpec, Floating
 
 PLAIN = AgentSpec(agent_type="Worker", executable="/bin/worker")
@@ -40,12 +45,12 @@ FLOATING = replace(FULL, process_count=3, floating=Floating(agent="Worker", coun
     ids=["plain", "built in", "full", "release", "floating"],
 )
 def test__fingerprint__is_the_one_that_state_files_hold(agent: AgentSpec, recorded: dict[str, str]) -> None:
-    assert compute_fingerprints(agent) == recorded
+    assert compute_launch_fingerprints(agent) == recorded
 
 
 def test__new_field__changes_the_fingerprint_only_where_it_is_set(monkeypatch: pytest.MonkeyPatch) -> None:
     spec = build_launch_spec(PLAIN, 1)
-    monkeypatch.setattr(launch, "_DIGESTED_WITHOUT_NAME", frozenset())
+    monkeypatch.setattr(launch, "_FIELDS_HASHED_BY_VALUE_ONLY", frozenset())
     with_release = replace(spec, release="/srv/1")
     assert spec.fingerprint == "d946c80fe0d779e1427f4fb9117988af"
     assert with_release.fingerprint != spec.fingerprint
@@ -70,12 +75,14 @@ def test__fields__that_are_new__have_a_default() -> None:
 
 
 def test__started_with__names_fields_of_an_agent() -> None:
-    assert {each.name for each in fields(AgentSpec)} >= LAUNCH_FIELDS
+    assert {each.name for each in fields(AgentSpec)} >= LAUNCH_SPEC_FIELD_NAMES
 
 
 def test__launch_spec__has_exactly_the_fields_of_keys_that_replace_members() -> None:
     own = {each.name for each in fields(LaunchSpec)} - {"port", "token", "control_group"}
-    assert own == LAUNCH_FIELDS - {"ports"}, "a key with ChangeEffect.REPLACE and a field of LaunchSpec need each other"
+    assert own == LAUNCH_SPEC_FIELD_NAMES - {"ports"}, (
+        "a key with ChangeEffect.REPLACE and a field of LaunchSpec need each other"
+    )
 
 
 def test__secrets__are_in_no_log() -> None:

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from support.agent_story import RULES, AgentStory
 
-from quaestor_actors.core.agent.group import resume_group
+from quaestor_actors.core.agent.group import resume_agent_state
 from quaestor_actors.core.agent.state import MembersReconfigured
 from quaestor_actors.core.agent.trial import TrialStage
 from quaestor_actors.core.member.state import ProcessExited, SpawnProcess, TerminateProcess
@@ -92,7 +92,7 @@ def test__run_under_way__is_interrupted_neither_by_a_change_nor_by_going_back():
 
 def test__exit_code_is_lost__the_step_runs_again():
     story = Step().ends().feed(change()).spawned(1)
-    group, effects = resume_group(story.group, [], story.now, story.rules, 0.5)
+    group, effects = resume_agent_state(story.group, [], story.now, story.rules, 0.5)
     assert (group.trial.stop_reason, effects[-1]) == ("", SpawnProcess(member_id="W/1", incarnation=3))
     story.fact(1, ProcessExited(incarnation=2, reason="ended"))
     assert (story.report.change_stopped, story.of(SpawnProcess)) == ("", ["W/1"])

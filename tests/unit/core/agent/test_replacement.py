@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from support.profiles import examples
 
 from quaestor_actors.core.agent import group
-from quaestor_actors.core.agent.replacement import predict_immediate_starts
+from quaestor_actors.core.agent.replacement import predict_immediate_restarts
 from quaestor_actors.core.agent.state import (
     AgentState,
     Event,
@@ -64,7 +64,7 @@ happenings = st.one_of(
 @given(rules=rules_of_agents, story=st.lists(st.tuples(st.sampled_from([0.0, 3.0, 9.0]), happenings), max_size=12))
 def test__foretold_start__is_asked_for(rules: MemberRules, story: list[tuple[float, tuple[str, object]]]) -> None:
     now = 0.0
-    state = carried_out(group.create_group(dict.fromkeys(NAMES, "")), [StartAll()], now, rules)
+    state = carried_out(group.create_agent_state(dict.fromkeys(NAMES, "")), [StartAll()], now, rules)
     for pause, (kind, what) in story:
         now += pause
         if kind != "ends":
@@ -73,22 +73,22 @@ def test__foretold_start__is_asked_for(rules: MemberRules, story: list[tuple[flo
         assert isinstance(what, dict)
         live = {name: reason for name, reason in what.items() if state.members[name].process is not None}
         exits = {name: _exit(state, name, reason) for name, reason in live.items()}
-        foretold = predict_immediate_starts(state, exits, now, rules) if exits else ()
+        foretold = predict_immediate_restarts(state, exits, now, rules) if exits else ()
         event(f"{len(foretold)} starts")
         # The words come later, and change nothing.
         explained = {name: replace(fact, reason=f"full disk; {fact.reason}", error="E") for name, fact in exits.items()}
         facts = [MemberFactReported(member_id=name, fact=fact) for name, fact in explained.items()]
         # A failed member starts again even while the members of other agents take all turns.
-        _, effects = group.decide_group(state, facts, now, rules, 0.5, free_starts=0)
+        _, effects = group.apply_agent_events(state, facts, now, rules, 0.5, free_starts=0)
         assert set(foretold) <= set(effects)
         state = carried_out(state, facts, now, rules)
 
 
 def test__members_that_serve__start_again_at_once() -> None:
     rules = MemberRules(has_health_check=False)
-    state = carried_out(group.create_group(dict.fromkeys(NAMES, "")), [StartAll()], 0.0, rules)
+    state = carried_out(group.create_agent_state(dict.fromkeys(NAMES, "")), [StartAll()], 0.0, rules)
     exits = {name: _exit(state, name, ENDS[0]) for name in NAMES[:2]}
-    assert predict_immediate_starts(state, exits, 1.0, rules) == tuple(
+    assert predict_immediate_restarts(state, exits, 1.0, rules) == tuple(
         SpawnProcess(member_id=name, incarnation=2) for name in NAMES[:2]
     )
 
@@ -96,7 +96,7 @@ def test__members_that_serve__start_again_at_once() -> None:
 def carried_out(state: AgentState, events: list[Event], now: float, rules: MemberRules) -> AgentState:
     """Return the group after events, and after all starts that follow from them."""
     while events:
-        state, effects = group.decide_group(state, events, now, rules, 0.5)
+        state, effects = group.apply_agent_events(state, events, now, rules, 0.5)
         events = [MemberFactReported(member_id=each.member_id, fact=_spawned(each)) for each in _starts(effects)]
     return state
 

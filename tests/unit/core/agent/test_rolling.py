@@ -21,14 +21,14 @@ from support.agent_story import (
 )
 
 from quaestor_actors.core.agent.state import MembersReconfigured, RestartMember
-from quaestor_actors.core.member.lifecycle import RECYCLING_SPREAD
+from quaestor_actors.core.member.lifecycle import RECYCLING_JITTER
 from quaestor_actors.core.member.state import (
-    BecameIdle,
     DeregisterMember,
     ForeignProcessFound,
     Health,
     KillProcess,
     MemoryMeasured,
+    ProcessBecameIdle,
     ReplaceRequested,
     SpawnFailed,
     StartRequested,
@@ -60,7 +60,7 @@ def test__drain__idle__is_asked_to_end() -> None:
 
 
 def test__drain__idle_of_an_older_incarnation__goes_on_draining() -> None:
-    assert draining().fact(1, BecameIdle(incarnation=0, detail="late")).states == [DRAINING]
+    assert draining().fact(1, ProcessBecameIdle(incarnation=0, detail="late")).states == [DRAINING]
 
 
 def test__drain__deadline__is_asked_to_end_and_says_what_still_ran() -> None:
@@ -76,7 +76,7 @@ def test__drain__exit__is_stopped() -> None:
 
 def test__drain__exit_while_replaced__starts_the_next() -> None:
     story = Story(DRAINED).fact(1, ReplaceRequested(reason="recycled")).exited()
-    assert (story.states, story.member().failures, story.member().reason) == ([STARTING], 0, "recycled")
+    assert (story.states, story.member().consecutive_failures, story.member().reason) == ([STARTING], 0, "recycled")
 
 
 def test__drain__force__kills() -> None:
@@ -119,7 +119,7 @@ def test__drain__start_by_hand_meanwhile__comes_back_after_its_end() -> None:
 def test__recycling__age__varies_by_a_tenth(draw: float) -> None:
     member = Story(replace(RULES, recycling_interval_s=1000), draw=draw).member()
     assert member.recycle_at is not None
-    assert abs(member.recycle_at - 1100) <= 1000 * RECYCLING_SPREAD
+    assert abs(member.recycle_at - 1100) <= 1000 * RECYCLING_JITTER
     assert member.recycle_at == member.deadline
 
 
@@ -170,7 +170,9 @@ def test__recycling__shorter_interval__counts_from_the_time_it_serves() -> None:
 
 def test__recycling__foreign_process__is_never_due() -> None:
     story = Story(replace(LARGE, recycling_interval_s=60)).exited()
-    story.fact(1, ForeignProcessFound(incarnation=2, process=None, port=5161, holder="somebody")).health(Health.SERVING)
+    story.fact(1, ForeignProcessFound(incarnation=2, process=None, port=5161, process_description="somebody")).health(
+        Health.SERVING
+    )
     assert story.large(1).time(1000).member().due is None
 
 
@@ -183,7 +185,7 @@ def test__recycling__idle_only__is_replaced_and_says_why() -> None:
     story.idle()
     assert (story.states, story.kinds) == ([STOPPING], [DeregisterMember, StopProbe, TerminateProcess])
     assert story.exited().member().reason == "recycled: it uses 612 MB of memory, limit 500"
-    assert (story.states, story.member().failures) == ([STARTING], 0)
+    assert (story.states, story.member().consecutive_failures) == ([STARTING], 0)
 
 
 def test__recycling__idle_but_not_due__goes_on_serving() -> None:
@@ -230,7 +232,7 @@ def test__changed__serving_members__are_replaced_one_by_one() -> None:
         story.exited(number).serving(number)
     assert story.states == [SERVING] * 3
     assert {member.fingerprint for member in story.group.members.values()} == {"f2"}
-    assert [member.failures for member in story.group.members.values()] == [0, 0, 0]
+    assert [member.consecutive_failures for member in story.group.members.values()] == [0, 0, 0]
 
 
 def test__changed__max_unavailable_two__two_by_two() -> None:
@@ -282,7 +284,7 @@ def test__changed__given_up__starts_at_once_and_afresh() -> None:
     story.fact(1, SpawnFailed(incarnation=2, reason="no such file"))
     assert story.states == [MemberState.FAILED]
     story.feed(MembersReconfigured(configured_fingerprints=by_name("f2", 1)))
-    assert (story.states, story.member().failures) == ([STARTING], 0)
+    assert (story.states, story.member().consecutive_failures) == ([STARTING], 0)
 
 
 def test__changed__stopped_by_hand__stays_stopped() -> None:
@@ -295,9 +297,9 @@ def test__changed__stopped_by_hand__stays_stopped() -> None:
 def test__changed__foreign_process__is_kept() -> None:
     story = Story().exited()
     process = ProcessId(pid=77, start_ticks=1)
-    story.fact(1, ForeignProcessFound(incarnation=2, process=process, port=5161, holder="somebody")).health(
-        Health.SERVING
-    )
+    story.fact(
+        1, ForeignProcessFound(incarnation=2, process=process, port=5161, process_description="somebody")
+    ).health(Health.SERVING)
     assert story.feed(MembersReconfigured(configured_fingerprints=by_name("f2", 1))).states == [SERVING]
 
 

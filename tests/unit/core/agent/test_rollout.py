@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from support.agent_story import RULES, SERVING, STARTING, STOPPED, STOPPING, Story
 
-from quaestor_actors.core.agent.events import list_group_events
+from quaestor_actors.core.agent.events import list_state_change_events
 from quaestor_actors.core.agent.rolling import Rollout
 from quaestor_actors.core.agent.state import MembersReconfigured, RestartRolling, StopAll
 from quaestor_actors.core.member.state import DrainRequested, Health, SpawnFailed, StopRequested
@@ -33,7 +33,11 @@ def begun(*, members: int = 3) -> Story:
 def news(story: Story, *events: RestartRolling) -> list[str]:
     before = story.group
     story.feed(*events)
-    return [event.reason for event in list_group_events(before, story.group, agent="W", at=0.0) if event.subject == "W"]
+    return [
+        event.reason
+        for event in list_state_change_events(before, story.group, agent="W", at=0.0)
+        if event.subject == "W"
+    ]
 
 
 def test__members__go_one_by_one_when_the_replacement_serves() -> None:
@@ -94,7 +98,7 @@ def test__replacement_does_not_serve__ends_it(ending: str) -> None:
     assert aborted.endswith("; W/2, W/3 not restarted")
     assert story.states[1:] == [SERVING, SERVING]
     assert not story.group.rollout.is_active
-    assert cluster.build_agent_report(story.group).aborted == aborted
+    assert cluster.build_agent_report(story.group).rollout_abort_reason == aborted
 
 
 def test__others_have_failed_for_good__ends_it() -> None:
@@ -172,9 +176,17 @@ def test__events__say_what_becomes_of_it() -> None:
     assert news(story, RestartRolling(members=names(1, 2))) == ["of W/1, W/2"]
     before = story.group
     story.exited(1).spawned(1).exited(1)
-    told = [event.reason for event in list_group_events(before, story.group, agent="W", at=0.0) if event.subject == "W"]
+    told = [
+        event.reason
+        for event in list_state_change_events(before, story.group, agent="W", at=0.0)
+        if event.subject == "W"
+    ]
     assert told == [f"aborted: {story.group.rollout.abort_reason}"]
     before = rolling(story.serving(1), 1).group
     story.exited(1).serving(1)
-    told = [event.reason for event in list_group_events(before, story.group, agent="W", at=0.0) if event.subject == "W"]
+    told = [
+        event.reason
+        for event in list_state_change_events(before, story.group, agent="W", at=0.0)
+        if event.subject == "W"
+    ]
     assert told == ["every member serves again"]

@@ -65,7 +65,7 @@ def test__exit__serving__is_restarted_by_its_type(kind: RestartType, reason: str
     story = Story(replace(RULES, restart=kind)).serving().exited(1, reason, normal=normal)
     is_restarted = kind is PERMANENT or (kind is TRANSIENT and not normal)
     assert story.states == [STARTING if is_restarted else STOPPED]
-    assert (story.member().restarts, story.member().wanted) == (int(is_restarted), is_restarted)
+    assert (story.member().restarts, story.member().should_run) == (int(is_restarted), is_restarted)
     assert story.member().completed is (normal and not is_restarted)
 
 
@@ -166,7 +166,7 @@ def test__backoff__many_failures__stays_at_the_cap() -> None:
 
 def test__stable_period_of_serving__forgives_failures() -> None:
     story = Story().serving().exited().serving().time(30).exited()
-    assert (story.states, story.member().failures) == ([STARTING], 1)
+    assert (story.states, story.member().consecutive_failures) == ([STARTING], 1)
 
 
 def failed_for_good(rules: MemberRules = RULES, *, members: int = 1) -> Story:
@@ -192,13 +192,13 @@ def test__failed_starts__one_less_than_the_limit__is_not_given_up() -> None:
 
 def test__serving__after_failed_starts__forgives_them() -> None:
     story = Story().failed_to_spawn().serving()
-    assert (story.member().failed_starts, story.member().failures) == (0, 1)
+    assert (story.member().failed_starts, story.member().consecutive_failures) == (0, 1)
 
 
 def test__start_by_hand__failed__starts_again_with_a_clean_slate() -> None:
     story = failed_for_good().fact(1, StartRequested())
     assert story.states == [STARTING]
-    assert (story.member().failed_starts, story.member().failures) == (0, 0)
+    assert (story.member().failed_starts, story.member().consecutive_failures) == (0, 0)
 
 
 def test__start_by_hand__backing_off__starts_at_once() -> None:
@@ -227,7 +227,7 @@ def test__one_for_all__all_have_ended__start_together_in_order() -> None:
     story.exited(2)
     assert story.of(SpawnProcess) == ["W/1", "W/2", "W/3"]
     assert story.group.held_members == frozenset()
-    assert [member.failures for member in story.group.members.values()] == [1, 0, 0]
+    assert [member.consecutive_failures for member in story.group.members.values()] == [1, 0, 0]
 
 
 def test__rest_for_one__exit__stops_only_those_after_it() -> None:

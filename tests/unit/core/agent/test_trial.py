@@ -8,27 +8,33 @@ import pytest
 from support.agent_story import DRAINED, RULES, Story, by_name
 
 from quaestor_actors.core.agent.state import DeadlinesDue, MemberFactReported, MembersReconfigured, RestartRolling
-from quaestor_actors.core.agent.trial import Trial, TrialStage, begin_trial, choose_goals, find_finished_stage
+from quaestor_actors.core.agent.trial import (
+    Trial,
+    TrialStage,
+    begin_trial,
+    choose_target_fingerprints,
+    find_finished_stage,
+)
 from quaestor_actors.core.member.state import (
     Health,
     HealthReported,
     MemberRules,
-    PortHeld,
+    PortHeldByMember,
     ProcessExited,
     ProcessSpawned,
+    PromoteSuccessor,
     SpawnFailed,
     SpawnProcess,
     StartProbe,
     SupervisedMember,
-    SwitchProcesses,
     TerminateProcess,
     to_successor_id,
 )
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.states import MemberState
 
-SURGE = replace(RULES, max_surge=1, settle_s=5.0)
-ONE_BY_ONE = replace(RULES, max_surge=0, settle_s=5.0)
+SURGE = replace(RULES, max_surge=1, settle_time_s=5.0)
+ONE_BY_ONE = replace(RULES, max_surge=0, settle_time_s=5.0)
 
 
 class Change(Story):
@@ -88,7 +94,7 @@ def test__successor_serves__takes_over_after_the_settling_time() -> None:
     story = Change().successor_serves()
     assert (story.group.settles_at, story.with_new) == (story.now + 5.0, [])
     story.feed(DeadlinesDue(), after_s=5.0)
-    assert story.of(SwitchProcesses) == ["W/1"]
+    assert story.of(PromoteSuccessor) == ["W/1"]
     assert story.of(TerminateProcess) == [to_successor_id("W/1")]
     assert (story.member().state, story.member().incarnation, story.member().restarts) == (MemberState.SERVING, 2, 1)
 
@@ -99,7 +105,7 @@ def test__others__follow_at_once_when_the_first_has_proven_it() -> None:
     former = story.group.successors["W/1"]
     story.feed(MemberFactReported(member_id=former.member_id, fact=ProcessExited(incarnation=1, reason="ended")))
     assert story.of(SpawnProcess) == [to_successor_id("W/2")]
-    assert story.successor_serves(2).of(SwitchProcesses) == ["W/2"]
+    assert story.successor_serves(2).of(PromoteSuccessor) == ["W/2"]
 
 
 @pytest.mark.parametrize("has_served", [False, True])
@@ -139,7 +145,9 @@ def test__without_a_successor__the_member_ends_first_and_gets_its_former_specifi
 
 def test__successor_needs_the_port_of_the_member__the_member_ends_first() -> None:
     story = Change().feed(
-        MemberFactReported(member_id=to_successor_id("W/1"), fact=PortHeld(incarnation=2, port=5161, holder="W/1"))
+        MemberFactReported(
+            member_id=to_successor_id("W/1"), fact=PortHeldByMember(incarnation=2, port=5161, holding_member="W/1")
+        )
     )
     assert (story.group.trial.stop_reason, story.member().state) == ("", MemberState.STOPPING)
 
@@ -159,7 +167,7 @@ def test__proven_successor__takes_over_only_in_the_last_stage() -> None:
     story.feed(replace(story.event, stage=TrialStage.PROVE)).successor_serves().time(60.0)
     assert find_finished_stage(story.group.trial, story.group.members) is TrialStage.PROVE
     assert (story.with_new, list(story.group.successors)) == ([], ["W/1"])
-    assert story.feed(replace(story.event, stage=TrialStage.REPLACE)).of(SwitchProcesses) == ["W/1"]
+    assert story.feed(replace(story.event, stage=TrialStage.REPLACE)).of(PromoteSuccessor) == ["W/1"]
 
 
 def test__fewer_members__the_others_stop_only_at_the_commit() -> None:
@@ -202,7 +210,7 @@ def test__members_that_fail_already__try_a_changed_specification_at_once() -> No
 
 
 def test__rolling_restart__a_successor_that_fails_aborts_it() -> None:
-    story = Change(replace(SURGE, settle_s=0.0), members=2)
+    story = Change(replace(SURGE, settle_time_s=0.0), members=2)
     story = story.successor_serves()
     story.feed(MembersReconfigured(configured_fingerprints=story.new))
     story.feed(MemberFactReported(member_id=to_successor_id("W/1"), fact=ProcessExited(incarnation=1, reason="ended")))
@@ -219,16 +227,16 @@ def test__rolling_restart__a_successor_that_fails_aborts_it() -> None:
 
 
 def test__former_process__drains_before_it_ends() -> None:
-    story = Change(replace(SURGE, settle_s=0.0, drain_s=DRAINED.drain_s)).successor_serves()
+    story = Change(replace(SURGE, settle_time_s=0.0, drain_s=DRAINED.drain_s)).successor_serves()
     assert story.group.successors["W/1"].state is MemberState.DRAINING
 
 
 def test__canary__cluster_starts_with_it__one_member_gets_it() -> None:
     new = by_name("new", 3)
-    offered = Trial(change_number=1, goal_fingerprints=new, previous_fingerprints=by_name("old", 3), max_members=1)
+    offered = Trial(change_number=1, target_fingerprints=new, previous_fingerprints=by_name("old", 3), max_members=1)
     canary = begin_trial(Trial(), {}, offered, 0.0)
     pending = {name: SupervisedMember(member_id=name) for name in new}
-    assert list(choose_goals(canary, pending, with_successor=set(), blocked_members=set()).values()) == [
+    assert list(choose_target_fingerprints(canary, pending, with_successor=set(), blocked_members=set()).values()) == [
         "new",
         "old",
         "old",
@@ -243,7 +251,7 @@ class NewCheck(Story):
         same = dict(self.group.configured_fingerprints)
         self.feed(
             MembersReconfigured(
-                configured_fingerprints=same, change_number=1, previous_fingerprints=same, has_new_check=True
+                configured_fingerprints=same, change_number=1, previous_fingerprints=same, has_new_health_check=True
             )
         )
 
@@ -282,7 +290,7 @@ def test__changed_health_check__nobody_serves_by_the_former_one__all_get_it_at_o
     same = dict(story.group.configured_fingerprints)
     story.feed(
         MembersReconfigured(
-            configured_fingerprints=same, change_number=1, previous_fingerprints=same, has_new_check=True
+            configured_fingerprints=same, change_number=1, previous_fingerprints=same, has_new_health_check=True
         )
     )
     assert (story.group.trial.is_proven, dict(story.group.successors)) == (True, {})
@@ -292,12 +300,12 @@ def test__rolling_restart_during_a_canary__each_member_keeps_its_specification()
     story = Change(members=2, max_members=1).successor_serves().time(5.0)
     story.feed(MemberFactReported(member_id=to_successor_id("W/1"), fact=ProcessExited(incarnation=1, reason="ended")))
     story.feed(RestartRolling(members=("W/2",))).successor_serves(2)
-    assert (story.of(SwitchProcesses), story.member(2).fingerprint, story.with_new) == (["W/2"], "f1", ["W/1"])
+    assert (story.of(PromoteSuccessor), story.member(2).fingerprint, story.with_new) == (["W/2"], "f1", ["W/1"])
 
 
 def test__place_of_a_member_is_needed__its_proven_successor_takes_over() -> None:
     story = Change(stage=TrialStage.PROVE).successor_serves().time(5.0)
-    story.feed(replace(story.event, released_members=frozenset({"W/1"})))
+    story.feed(replace(story.event, early_stopped_members=frozenset({"W/1"})))
     assert (story.of(TerminateProcess), story.states, story.with_new) == (
         [to_successor_id("W/1")],
         [MemberState.SERVING],
@@ -310,7 +318,11 @@ def test__changed_health_check__of_a_canary__waits_for_promote(most, keeps):
     same = by_name("old", 2)
     assert (
         Trial(
-            goal_fingerprints=same, previous_fingerprints=same, has_new_check=True, is_proven=True, max_members=most
-        ).keeps_previous_check
+            target_fingerprints=same,
+            previous_fingerprints=same,
+            has_new_health_check=True,
+            is_proven=True,
+            max_members=most,
+        ).keeps_old_health_check
         is keeps
     )

@@ -33,14 +33,14 @@ def attempt(found: NotificationOutbox, now: float) -> tuple[NotificationOutbox, 
     """Begin to send the next message; return its number."""
     letter = delivery.find_due_notification(found, now)
     assert letter is not None
-    return delivery.mark_in_flight(found, letter), letter.number
+    return delivery.mark_in_flight(found, letter), letter.sequence_number
 
 
 def test__messages_about_one_incident__arrive_in_order_and_hold_up_no_other() -> None:
     found, number = attempt(outbox("shop", "shop", "bank"), 0.0)
     assert number == 1
     assert delivery.find_due_notification(found, 0.0) is None, "one at a time"
-    found, is_kept = delivery.record_failure(found, "refused", 0.0, at=0.0)
+    found, is_kept = delivery.record_delivery_failure(found, "refused", 0.0, at=0.0)
     assert is_kept
     found, number = attempt(found, 0.0)
     assert number == 3
@@ -55,7 +55,7 @@ def test__pauses__grow_to_a_limit_and_respect_the_receiver() -> None:
     found, now, pauses = outbox("shop"), 0.0, []
     for _ in range(10):
         found, _ = attempt(found, now)
-        found, _ = delivery.record_failure(found, "refused", now, at=now)
+        found, _ = delivery.record_delivery_failure(found, "refused", now, at=now)
         due_at = delivery.find_next_due_time(found)
         assert due_at is not None
         pauses.append(due_at - now)
@@ -64,20 +64,23 @@ def test__pauses__grow_to_a_limit_and_respect_the_receiver() -> None:
     assert pauses[-1] == MAX_RETRY_DELAY_S
     found, _ = attempt(found, now)
     assert (
-        delivery.find_next_due_time(delivery.record_failure(found, "refused", now, at=now, wait_s=900)[0]) == now + 900
+        delivery.find_next_due_time(delivery.record_delivery_failure(found, "refused", now, at=now, wait_s=900)[0])
+        == now + 900
     )
 
 
 def test__message_that_nobody_takes__is_dropped_after_a_day() -> None:
     found, _ = attempt(outbox("shop", "shop"), 0.0)
-    found, is_kept = delivery.record_failure(found, "refused", 0.0, at=MAX_MESSAGE_AGE_S)
+    found, is_kept = delivery.record_delivery_failure(found, "refused", 0.0, at=MAX_MESSAGE_AGE_S)
     assert not is_kept
     assert attempt(found, 0.0)[1] == 2
 
 
 def test__file__keeps_what_was_decided_and_says_if_it_is_damaged(tmp_path: Path) -> None:
     assert alert_file.load_alerts(tmp_path) == SavedAlerts()
-    incident = Incident(subjects=("W/1",), kind=IncidentKind.GIVEN_UP, since=1.0, stages=frozenset({"given_up "}))
+    incident = Incident(
+        subjects=("W/1",), kind=IncidentKind.GIVEN_UP, since=1.0, reported_stages=frozenset({"given_up "})
+    )
     remembered = SavedAlerts(
         incidents={"ops": (incident,)},
         pending_notifications={"ops": outbox("shop").notifications},

@@ -13,7 +13,7 @@ from quaestor_actors.adapters.alerts import sender_process
 from quaestor_actors.adapters.alerts.outcome import DeliveryOutcome
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
 from quaestor_actors.core.alerts.incidents import AlertAction, AlertCondition, Incident, SendAlert
-from quaestor_actors.core.alerts.message import AlertMessage, build_message, to_document
+from quaestor_actors.core.alerts.message import AlertMessage, build_message, to_receiver_json
 from quaestor_actors.core.alerts.placeholders import PLACEHOLDER_NAMES
 from quaestor_actors.core.spec import IncidentKind
 
@@ -31,7 +31,7 @@ def message(action: AlertAction = AlertAction.TRIGGER) -> AlertMessage:
         )
         for at, each in enumerate(subjects)
     )
-    incident = Incident(subjects=subjects, kind=IncidentKind.GIVEN_UP, since=0.0, stages=frozenset())
+    incident = Incident(subjects=subjects, kind=IncidentKind.GIVEN_UP, since=0.0, reported_stages=frozenset())
     tell = SendAlert(action=action, incident=incident, conditions=troubles if action is AlertAction.TRIGGER else ())
     return build_message(tell, cluster="c" * 60, host="h" * 60, output=["o" * 200] * 10, at=60.0)
 
@@ -91,4 +91,4 @@ def test__table__has_all_fields_and_placeholders() -> None:
     rows = re.findall(r"^\| (`\w+`(?:, `\w+`)*) \| (`\{.*?\}`) \|", PAGE, re.MULTILINE)
     fields = [name for fields, _ in rows for name in re.findall(r"\w+", fields)]
     assert fields == [name.lower() for _, places in rows for name in re.findall(r"\w+", places)]
-    assert set(fields) == {name.lower() for name in PLACEHOLDER_NAMES} == to_document(message()).keys()
+    assert set(fields) == {name.lower() for name in PLACEHOLDER_NAMES} == to_receiver_json(message()).keys()

@@ -33,7 +33,10 @@ class Story:
     def see(self, *troubles: AlertCondition, unsure: Iterable[str] = (), is_last: bool = False) -> list[str]:
         """Return the messages about an observation, as `ACTION SUBJECTS`."""
         seen = ConditionsObserved(
-            conditions=troubles, uncertain_subjects=frozenset(unsure), at=EPOCH + self.now, is_last=is_last
+            conditions=troubles,
+            uncertain_subjects=frozenset(unsure),
+            observed_at=EPOCH + self.now,
+            is_cluster_stopping=is_last,
         )
         self.state, told = decide_alerts(self.state, seen, self.now, self.receiver)
         return [f"{tell.action} {' '.join(subjects_of(tell))}" for tell in told]
@@ -56,7 +59,7 @@ def trouble(subject: str, kind: IncidentKind = GIVEN_UP, *, since: float = 0.0, 
         since=EPOCH + since,
         reason="KeyError",
         agent=subject.partition("/")[0],
-        is_delayed=kind is UNHEALTHY,
+        has_grace_period=kind is UNHEALTHY,
         stage=stage,
     )
 

@@ -53,7 +53,7 @@ class Hearing(RuleBasedStateMachine):
         self.failed.add(subject)
         is_delayed = kind is IncidentKind.UNHEALTHY
         self.troubles[subject] = AlertCondition(
-            subject=subject, kind=kind, since=since, reason="", agent="W", is_delayed=is_delayed
+            subject=subject, kind=kind, since=since, reason="", agent="W", has_grace_period=is_delayed
         )
         self._look()
 
@@ -85,13 +85,13 @@ class Hearing(RuleBasedStateMachine):
             self._look()
         assert self.open.keys() >= self.troubles.keys(), "something stays silent"
         for subject, trouble in self.troubles.items():
-            assert any(each.startswith(trouble.kind) for each in self.open[subject].stages)
+            assert any(each.startswith(trouble.kind) for each in self.open[subject].reported_stages)
         lasting = self.troubles.keys() | self.unsure
         assert all(lasting & set(each.subjects) for each in self.open.values()), "something does not end"
 
     def _look(self) -> None:
         seen = ConditionsObserved(
-            conditions=tuple(self.troubles.values()), uncertain_subjects=frozenset(self.unsure), at=self.now
+            conditions=tuple(self.troubles.values()), uncertain_subjects=frozenset(self.unsure), observed_at=self.now
         )
         self.state, told = decide_alerts(self.state, seen, self.now, RECEIVER)
         for tell in told:
@@ -112,7 +112,7 @@ class Hearing(RuleBasedStateMachine):
             for subject in subjects:
                 known = self.open.get(subject)
                 assert known is None or known.subjects == tell.incident.subjects, "it belongs to two incidents"
-                assert known is None or known.stages < tell.incident.stages, "that is no news"
+                assert known is None or known.reported_stages < tell.incident.reported_stages, "that is no news"
                 self.open[subject] = tell.incident
         assert {subject for each in self.state.incidents for subject in each.subjects} == self.open.keys()
 

@@ -8,10 +8,10 @@ import pytest
 
 from quaestor_actors.core.backup import changes
 from quaestor_actors.core.backup.contents import JobName
-from quaestor_actors.core.job.record import DueRun, JobHistory, JobRun, restore_record
+from quaestor_actors.core.job.record import DueRun, JobHistory, JobRun, merge_restored_history
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.keys import ValueName
-from quaestor_actors.core.revision_offset import choose_offset
+from quaestor_actors.core.revision_offset import choose_revision_offset
 from quaestor_actors.core.store import MAX_OPERATIONS, Put
 
 
@@ -19,11 +19,12 @@ from quaestor_actors.core.store import MAX_OPERATIONS, Put
 @pytest.mark.parametrize("key", ["pear", "/", "a//b/c/d", "%2F"])
 def test__value__has_its_name_again_from_its_key(state: str, key: str):
     name = ValueName("shop/1%", state, key)
-    assert keys.parse_value_key(name.path) == name
+    assert keys.parse_value_key(name.etcd_key) == name
 
 
 @pytest.mark.parametrize(
-    "key", [keys.build_slot_prefix(7, "daemon") + "1", f"{keys.VALUES_PREFIX}shop", f"{keys.VALUES_PREFIX}/shop/a"]
+    "key",
+    [keys.build_write_slot_prefix(7, "daemon") + "1", f"{keys.VALUES_PREFIX}shop", f"{keys.VALUES_PREFIX}/shop/a"],
 )
 def test__other_keys__are_no_values(key: str):
     assert keys.parse_value_key(key) is None
@@ -39,17 +40,19 @@ def test__job_on_another_host__takes_a_paused_record_first():
     paused, active = JobHistory(paused="by hand"), JobHistory()
     saved = {JobName("Sweep", "a1"): paused, JobName("Sweep", "a2"): active}
     jobs = [JobName("Sweep", "a2"), JobName("Sweep"), JobName("New")]
-    assert changes.assign_records(saved, jobs) == {jobs[0]: active, jobs[1]: paused}
+    assert changes.assign_job_histories(saved, jobs) == {jobs[0]: active, jobs[1]: paused}
 
 
 def test__restored_record__starts_no_run_and_keeps_the_present_one():
     old, new = JobRun(number=7, outcome="running", at=10.0), JobRun(number=1, outcome="running", at=900.0)
-    saved = JobHistory(schedule="old", covered=((0.0, 10.0),), runs=(old,), due=DueRun(at=None, reason="by hand"))
-    restored = restore_record(saved, JobHistory(schedule="new", covered=((800.0, 900.0),), runs=(new,)))
-    assert (restored.schedule, restored.covered, restored.due) == ("new", ((800.0, 900.0),), None)
+    saved = JobHistory(
+        schedule="old", handled_periods=((0.0, 10.0),), runs=(old,), due=DueRun(at=None, reason="by hand")
+    )
+    restored = merge_restored_history(saved, JobHistory(schedule="new", handled_periods=((800.0, 900.0),), runs=(new,)))
+    assert (restored.schedule, restored.handled_periods, restored.due) == ("new", ((800.0, 900.0),), None)
     assert (restored.runs[0].outcome, restored.current_run) == ("unknown", replace(new, number=8))
-    assert restore_record(saved, saved).runs == (old,)
+    assert merge_restored_history(saved, saved).runs == (old,)
 
 
 def test__offset__with_a_clock_that_is_behind__is_still_above_all_known_tokens():
-    assert choose_offset(1.0, 5_000_000) == 5_000_000
+    assert choose_revision_offset(1.0, 5_000_000) == 5_000_000

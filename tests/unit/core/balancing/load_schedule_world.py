@@ -54,7 +54,7 @@ class World:
 
     def _call(self, key: int, effect: Effect[int]) -> None:
         if self.calls:
-            assert self.now - self.calls[-1][0] >= 1 / load_schedule.BUSY_CALLS_PER_S - EPSILON_S
+            assert self.now - self.calls[-1][0] >= 1 / load_schedule.MAX_BUSY_POLLS_PER_S - EPSILON_S
         self.calls.append((self.now, effect))
         self.contact[key] = self.now
 
@@ -100,14 +100,14 @@ class World:
             if answers:
                 for key in sorted(self.asked):
                     self.answer(key)
-            step = min(end, self.now + load_schedule.DEMAND_WINDOW_S / 2) if demand else end
+            step = min(end, self.now + load_schedule.CLIENT_DEMAND_WINDOW_S / 2) if demand else end
             if self.wake_at is None or self.wake_at > step:
                 self.now = step
                 if step >= end:
                     return
                 continue
             self.now, self.wake_at = self.wake_at, None
-            self.do(self.schedule.wake(now=self.now))
+            self.do(self.schedule.on_wake_up(now=self.now))
 
     def asks(self, *, since: float = 0.0) -> Counter[int]:
         return Counter(call.key for at, call in self.calls if at >= since and isinstance(call, PollLoad))

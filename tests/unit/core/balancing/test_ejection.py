@@ -7,7 +7,13 @@ from collections import Counter
 
 import pytest
 
-from quaestor_actors.core.balancing.ejection import FAILURE, SUCCESS, CallCounts, EjectionTracker, fails_clearly_more
+from quaestor_actors.core.balancing.ejection import (
+    ONE_FAILED_CALL,
+    ONE_SUCCESSFUL_CALL,
+    CallCounts,
+    EjectionTracker,
+    has_clearly_higher_error_rate,
+)
 
 
 class Service:
@@ -27,11 +33,11 @@ class Service:
             self.now += 1 / self._per_s
             if self.now >= self.ejections.next_probation_at:
                 self.ejections.advance(self.now)
-            shares = [self.ejections.shares.get(each, 1.0) for each in range(len(rates))]
+            shares = [self.ejections.reduced_shares.get(each, 1.0) for each in range(len(rates))]
             (member,) = self._random.choices(range(len(rates)), shares)
-            result = FAILURE if self._random.random() < rates[member] else SUCCESS
+            result = ONE_FAILED_CALL if self._random.random() < rates[member] else ONE_SUCCESSFUL_CALL
             self.ejections.record_calls([(member, result)], now=self.now)
-            self.ever_ejected.update(self.ejections.shares)
+            self.ever_ejected.update(self.ejections.reduced_shares)
             calls[member] += 1
         return [calls[each] / count for each in range(len(rates))]
 
@@ -64,11 +70,11 @@ def test__member_that_stays_broken__is_tried_ever_more_rarely_and_shows_its_rate
     service.run(10, 0, 0, 0)
     service.run(120, 1, 0, 0)
     errors = service.ejections.describe_member(0, now=service.now)
-    assert 8 <= errors.total_calls.failed <= 14
+    assert 8 <= errors.total_calls.failed_calls <= 14
     assert errors.error_rate == 1
     assert errors.ejection.since < 11
     assert errors.ejection.reason.startswith(
-        f"{errors.total_calls.failed} of {errors.total_calls.failed} calls failed, and 0 of "
+        f"{errors.total_calls.failed_calls} of {errors.total_calls.failed_calls} calls failed, and 0 of "
     )
     assert service.ejections.describe_member(1, now=service.now).error_rate == 0
     assert service.ejections.describe_member(1, now=service.now + 600).error_rate is None
@@ -79,15 +85,15 @@ def test__siblings_fail_alike_later__the_member_is_back_before_its_delay_is_over
     service.run(25, 1, 0, 0)
     assert service.ejections.next_probation_at > service.now + 10
     service.run(2, 1, 1, 1)
-    assert not service.ejections.shares
+    assert not service.ejections.reduced_shares
 
 
 def test__last_sound_member_leaves__the_ejected_one_gets_its_share():
     service = Service(100)
     service.run(2, 1, 0)
-    assert service.ejections.shares == {0: 0}
+    assert service.ejections.reduced_shares == {0: 0}
     service.ejections.forget_member(1)
-    assert not service.ejections.shares
+    assert not service.ejections.reduced_shares
 
 
 def test__only_member__is_never_ejected_and_not_for_old_failures_when_a_sibling_comes():
@@ -99,7 +105,7 @@ def test__only_member__is_never_ejected_and_not_for_old_failures_when_a_sibling_
 
 
 def test__small_difference__is_not_clear_however_many_calls_show_it():
-    assert not fails_clearly_more(CallCounts(10**6, 40_000), CallCounts(10**6, 0))
-    assert not fails_clearly_more(CallCounts(10**6, 600_000), CallCounts(10**6, 500_000))
-    assert not fails_clearly_more(CallCounts(2, 2), CallCounts(2, 0))
-    assert fails_clearly_more(CallCounts(1000, 60), CallCounts(1000, 0))
+    assert not has_clearly_higher_error_rate(CallCounts(10**6, 40_000), CallCounts(10**6, 0))
+    assert not has_clearly_higher_error_rate(CallCounts(10**6, 600_000), CallCounts(10**6, 500_000))
+    assert not has_clearly_higher_error_rate(CallCounts(2, 2), CallCounts(2, 0))
+    assert has_clearly_higher_error_rate(CallCounts(1000, 60), CallCounts(1000, 0))

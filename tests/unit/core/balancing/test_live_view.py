@@ -106,7 +106,7 @@ def test__reports_no_load__is_discovered_but_never_among_the_best() -> None:
     one, two = registration(1), registration(2)
     story = Story(one, two)
     story.serve(one, two)
-    refusal = LoadRequestFailed(registration=one, reason="not implemented", is_refusal=True)
+    refusal = LoadRequestFailed(registration=one, reason="not implemented", reports_no_load=True)
     why = "DiscoverTopServices leaves it out: not implemented"
     assert story.on(refusal) == ()
     assert story.view.find_entry(one).reason == why
@@ -120,7 +120,11 @@ def test__server_reports_no_health__counts_as_serving_while_registered() -> None
     one, static = registration(1), replace(registration(2), is_static=True)
     story = Story(one, static)
     for each in (one, static):
-        story.on(HealthChanged(registration=each, health=Health.NOT_SERVING, detail="not implemented", is_unknown=True))
+        story.on(
+            HealthChanged(
+                registration=each, health=Health.NOT_SERVING, detail="not implemented", is_health_unknown=True
+            )
+        )
     story.on(LoadReported(registration=one, report=IDLE))
     assert story.all() == [1]
     assert story.reason(static) == "not implemented"
@@ -272,8 +276,8 @@ def test__top__old_hand_outs__expire() -> None:
     story.top()
     entry = story.view.find_entry(one)
     assert entry is not None
-    assert entry.candidate is not None
-    assert entry.candidate.handed_out == 1
+    assert entry.ranking_candidate is not None
+    assert entry.ranking_candidate.handed_out == 1
 
 
 def test__top__expired_hand_outs__do_not_affect_the_order() -> None:
@@ -312,7 +316,7 @@ def on_their_way(story: Story, one: Registration) -> int:
     """Return the number of hand-outs of a location that the next request takes into account."""
     entry = story.view.find_entry(one)
     assert entry is not None
-    seen = entry.build_order_change(
+    seen = entry.build_ranking_update(
         story.now, hand_out_lifetime_s=story.view.hand_out_lifetime_s, report_max_age_s=60.0
     ).candidate
     assert seen is not None

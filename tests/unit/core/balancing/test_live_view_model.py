@@ -135,7 +135,9 @@ class AnyEvents(RuleBasedStateMachine):
             could_work = self.capacity.pop(one, 0) > 0 or one in self.busy
             self.busy = self.busy | {one} if is_busy and could_work else self.busy - {one}
             self.unranked = self.unranked | {one} if is_refusal else self.unranked - {one}
-        self.happen(LoadRequestFailed(registration=one, reason="no answer", is_busy=is_busy, is_refusal=is_refusal))
+        self.happen(
+            LoadRequestFailed(registration=one, reason="no answer", is_busy=is_busy, reports_no_load=is_refusal)
+        )
 
     @rule(count=st.integers(0, 3))
     def hand_out(self, count: int) -> None:
@@ -158,7 +160,7 @@ class AnyEvents(RuleBasedStateMachine):
         for entry in entries.values():
             assert (entry.status is OfferStatus.OFFERED) == entry.is_offered
             assert entry.reason
-            assert entry.candidate is None or entry.candidate.handed_out >= 0
+            assert entry.ranking_candidate is None or entry.ranking_candidate.handed_out >= 0
 
 
 AnyEvents.TestCase.settings = settings(max_examples=examples(150), stateful_step_count=30)

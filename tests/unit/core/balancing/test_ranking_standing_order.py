@@ -13,12 +13,12 @@ from support.profiles import examples
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.ranking import (
     Candidate,
-    IncrementalOrder,
+    IncrementalRanking,
     Key,
     KeyedRanking,
     LeastLoaded,
-    OrderCache,
-    OrderChange,
+    RankingCache,
+    RankingUpdate,
 )
 from quaestor_actors.core.location import Location
 
@@ -46,9 +46,9 @@ class AnyChanges(RuleBasedStateMachine):
     def begin(self) -> None:
         self.now = 0.0
         self.candidates: dict[Location, Candidate] = {}
-        self.order = IncrementalOrder(RANKING)
+        self.order = IncrementalRanking(RANKING)
 
-    def change(self, *changes: OrderChange) -> None:
+    def change(self, *changes: RankingUpdate) -> None:
         for each in changes:
             self.candidates.pop(each.location, None)
             if each.candidate is not None:
@@ -60,7 +60,7 @@ class AnyChanges(RuleBasedStateMachine):
         known = self.candidates.get(location)
         at = known.last_handed_out_at if known else None
         self.change(
-            OrderChange(
+            RankingUpdate(
                 location,
                 Candidate(
                     location=location, report=report, is_stale=stale, handed_out=handed_out, last_handed_out_at=at
@@ -70,28 +70,28 @@ class AnyChanges(RuleBasedStateMachine):
 
     @rule(location=st.sampled_from(LOCATIONS))
     def leave(self, location: Location) -> None:
-        self.change(OrderChange(location, None))
+        self.change(RankingUpdate(location, None))
 
     @rule(count=st.integers(1, 4))
     def hand_out(self, count: int) -> None:
-        best = self.order.list_best(count, now=self.now)
+        best = self.order.list_best_candidates(count, now=self.now)
         self.change(
-            *(OrderChange(each.location, each.handed_out_to(each.handed_out + 1, now=self.now)) for each in best)
+            *(RankingUpdate(each.location, each.handed_out_to(each.handed_out + 1, now=self.now)) for each in best)
         )
 
     @rule(seconds=st.sampled_from([0.1, 1.0, 4.9, 5.0]))
     def grow_old(self, seconds: float) -> None:
         self.now += seconds
         due = self.order.pop_due_locations(now=self.now)
-        self.change(*(OrderChange(each, self.candidates[each]) for each in due))
+        self.change(*(RankingUpdate(each, self.candidates[each]) for each in due))
         assert self.order.pop_due_locations(now=self.now) == []
 
     @invariant()
     def is_the_order_of_sorting(self) -> None:
         ranked = list(RANKING.rank(list(self.candidates.values()), now=self.now))
-        assert self.order.list_best(0, now=self.now) == ranked
-        assert self.order.list_best(1, now=self.now) == ranked[:1]
-        assert self.order.list_best(3, now=self.now) == ranked[:3]
+        assert self.order.list_best_candidates(0, now=self.now) == ranked
+        assert self.order.list_best_candidates(1, now=self.now) == ranked[:1]
+        assert self.order.list_best_candidates(3, now=self.now) == ranked[:3]
 
 
 AnyChanges.TestCase.settings = settings(max_examples=examples(100), stateful_step_count=40)
@@ -108,9 +108,9 @@ def test__least_loaded__load_of_the_host__does_not_change_the_order_within_it(
 
 
 def test__valid_until__location_is_due_at_that_time_and_not_before() -> None:
-    order = IncrementalOrder(RANKING)
+    order = IncrementalRanking(RANKING)
     order.update(
-        [OrderChange(LOCATIONS[0], idle(LOCATIONS[0]), 3.0), OrderChange(LOCATIONS[1], idle(LOCATIONS[1]))], now=0.0
+        [RankingUpdate(LOCATIONS[0], idle(LOCATIONS[0]), 3.0), RankingUpdate(LOCATIONS[1], idle(LOCATIONS[1]))], now=0.0
     )
     assert order.pop_due_locations(now=2.9) == []
     assert order.pop_due_locations(now=3.0) == [LOCATIONS[0]]
@@ -124,10 +124,10 @@ class Nonsense(KeyedRanking):
 
 
 def test__inconsistent_keys__are_an_error_once_an_item_is_not_at_its_place() -> None:
-    order = IncrementalOrder(Nonsense())
-    order.update([OrderChange(each, idle(each)) for each in LOCATIONS], now=0.0)
+    order = IncrementalRanking(Nonsense())
+    order.update([RankingUpdate(each, idle(each)) for each in LOCATIONS], now=0.0)
     with pytest.raises(ValueError, match="do not compare consistently"):
-        order.update([OrderChange(LOCATIONS[2], None)], now=0.0)
+        order.update([RankingUpdate(LOCATIONS[2], None)], now=0.0)
 
 
 @dataclass(slots=True)
@@ -141,30 +141,30 @@ class Counting(KeyedRanking):
         return (candidate.location.port,)
 
 
-def refreshed(memory: OrderCache, ranking: KeyedRanking) -> OrderCache:
-    after, _ = memory.refresh_order(ranking, LOCATIONS, lambda each: OrderChange(each, idle(each)), now=0.0)
+def refreshed(memory: RankingCache, ranking: KeyedRanking) -> RankingCache:
+    after, _ = memory.refresh_ranking(ranking, LOCATIONS, lambda each: RankingUpdate(each, idle(each)), now=0.0)
     return after
 
 
 def test__memory__only_outdated_locations_are_ranked_again() -> None:
     ranking = Counting()
-    first = refreshed(OrderCache(), ranking)
+    first = refreshed(RankingCache(), ranking)
     ranking.asked = 0
-    refreshed(first.with_outdated([LOCATIONS[0]]), ranking)
+    refreshed(first.with_outdated_locations([LOCATIONS[0]]), ranking)
     # Once for the order within the host, once for the order of the hosts.
     assert ranking.asked == 2
 
 
 def test__memory__of_an_older_version__makes_a_new_order() -> None:
     ranking = Counting()
-    first = refreshed(OrderCache(), ranking)
-    second = refreshed(first.with_outdated([LOCATIONS[0]]), ranking)
+    first = refreshed(RankingCache(), ranking)
+    second = refreshed(first.with_outdated_locations([LOCATIONS[0]]), ranking)
     again = refreshed(first, ranking)
     assert second.order is first.order
     assert again.order is not first.order
 
 
 def test__memory__of_another_ranking__makes_a_new_order() -> None:
-    first = refreshed(OrderCache(), Counting())
+    first = refreshed(RankingCache(), Counting())
     other = refreshed(first, Counting())
     assert other.order is not first.order

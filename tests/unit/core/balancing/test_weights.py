@@ -9,7 +9,7 @@ import random
 import pytest
 
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.weights import WEIGHT_BASE, MemberWeights
+from quaestor_actors.core.balancing.weights import WEIGHT_STEP_FACTOR, MemberWeights
 from quaestor_actors.core.location import Location
 
 CAPACITY = 2
@@ -50,7 +50,7 @@ class Members:
             if self.now >= look_at:
                 look_at += PERIOD_S
                 before = list(map(self.weights.get_weight, self.speeds))
-                self.weights.adjust_to_speeds(self.speeds, now=self.now)
+                self.weights.adjust_weights_to_speeds(self.speeds, now=self.now)
                 self.changes += before != list(map(self.weights.get_weight, self.speeds))
             chosen = self._next()
             places = self._free_at[chosen]
@@ -110,7 +110,7 @@ def test__members_that_do_not_count_their_requests__keep_their_capacity_as_weigh
     for second in range(100):
         weights.record_load(location(1), report(current=1, started=None), now=second)
         weights.record_load(location(2), report(current=2, started=None), now=second)
-    weights.adjust_to_speeds([location(1), location(2)], now=100)
+    weights.adjust_weights_to_speeds([location(1), location(2)], now=100)
     assert weights.get_weight(location(1)) == weights.get_weight(location(2)) == CAPACITY
 
 
@@ -120,7 +120,7 @@ def test__member_that_becomes_slow__gets_fewer_calls() -> None:
     members.speeds[location(0)] = 0.4
     members.work(120, utilization=0.3)
     slow, *others = (members.weights.get_weight(each) or 0 for each in members.speeds)
-    assert slow <= min(others) / WEIGHT_BASE**2
+    assert slow <= min(others) / WEIGHT_STEP_FACTOR**2
 
 
 def test__replaced_member__begins_anew() -> None:
@@ -128,6 +128,6 @@ def test__replaced_member__begins_anew() -> None:
     members.work(30, utilization=0.5)
     slow, fast = members.speeds
     assert (members.weights.get_weight(fast) or 0) > 2 * (members.weights.get_weight(slow) or math.inf)
-    members.weights.forget(fast)
+    members.weights.forget_member(fast)
     members.weights.record_load(fast, report(), now=members.now)
     assert members.weights.get_weight(fast) == CAPACITY

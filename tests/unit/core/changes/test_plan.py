@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from quaestor_actors.core.agent.launch import compute_fingerprints
+from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.changes import plan
 from quaestor_actors.core.changes.plan import ChangePlan, PlanAction
 from quaestor_actors.core.changes.planning import RunningMember, plan_change
@@ -94,7 +94,7 @@ def test__diff__one_port__replaces_one_member() -> None:
 )
 def test__diff__what_a_process_is_started_with__replaces_all_members(changed: AgentSpec) -> None:
     assert actions(with_worker(changed)) == [("replace", "Worker/1"), ("replace", "Worker/2")]
-    assert not set(compute_fingerprints(WORKER).values()) & set(compute_fingerprints(changed).values())
+    assert not set(compute_launch_fingerprints(WORKER).values()) & set(compute_launch_fingerprints(changed).values())
 
 
 @pytest.mark.parametrize(
@@ -108,7 +108,7 @@ def test__diff__what_a_process_is_started_with__replaces_all_members(changed: Ag
 )
 def test__diff__other_settings__stop_no_member(changed: AgentSpec) -> None:
     assert {verb for verb, _ in actions(with_worker(changed))} <= {"change"}
-    assert compute_fingerprints(WORKER) == compute_fingerprints(changed)
+    assert compute_launch_fingerprints(WORKER) == compute_launch_fingerprints(changed)
 
 
 def lines(new: ClusterSpec, old: ClusterSpec = OLD) -> list[str]:
@@ -168,7 +168,7 @@ def test__diff__another_order_of_variables_and_limits__is_no_change() -> None:
     old = replace(WORKER, environment=(("A", "1"), ("B", "2")), rlimits=(("core", 0), ("nofile", 10)))
     new = replace(old, environment=old.environment[::-1], rlimits=old.rlimits[::-1])
     assert lines(with_worker(new), with_worker(old)) == []
-    assert plan.with_previous_order(with_worker(old), with_worker(new)) == with_worker(old)
+    assert plan.with_previous_env_order(with_worker(old), with_worker(new)) == with_worker(old)
     assert lines(with_worker(replace(new, startup_deadline_s=1.0)), with_worker(old)) == [
         "change   Worker: startupWaitSeconds: 8 -> 1"
     ]
@@ -223,8 +223,8 @@ def test__diff__services_outside_of_the_cluster__change_the_registry() -> None:
 
 
 def test__fingerprints__members_on_their_own_ports__differ_and_repeat() -> None:
-    assert len(set(compute_fingerprints(WORKER).values())) == 2
-    assert compute_fingerprints(WORKER) == compute_fingerprints(replace(WORKER))
+    assert len(set(compute_launch_fingerprints(WORKER).values())) == 2
+    assert compute_launch_fingerprints(WORKER) == compute_launch_fingerprints(replace(WORKER))
 
 
 HOSTS = (HostSpec(name="a1", address="10.0.0.1"), HostSpec(name="a2", address="10.0.0.2"))
@@ -314,7 +314,9 @@ def test__members__are_those_of_this_host_with_their_own_ports() -> None:
     assert agent.members == {"Worker/1": 1, "Worker/2": 2, "Worker/3": 3}
     some = replace(agent, numbers=(3, 1))
     assert some.members == {"Worker/3": 3, "Worker/1": 1}
-    assert compute_fingerprints(some) == {name: compute_fingerprints(agent)[name] for name in ("Worker/3", "Worker/1")}
+    assert compute_launch_fingerprints(some) == {
+        name: compute_launch_fingerprints(agent)[name] for name in ("Worker/3", "Worker/1")
+    }
     assert replace(agent, numbers=()).members == {}
 
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from quaestor_actors.core.agent.launch import compute_fingerprints
+from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.changes import plan
 from quaestor_actors.core.changes.scaling import Unscalable, scale_agent
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, AgentSpec, BalancerSpec, ClusterSpec
@@ -56,7 +56,7 @@ def test__same_number__changes_nothing() -> None:
 def test__fewer_and_back__restores_the_specification() -> None:
     fewer = scale_agent(SPEC, "Fixed", 1)
     assert isinstance(fewer, ClusterSpec)
-    assert compute_fingerprints(fewer.agents[0])["Fixed/1"] == compute_fingerprints(FIXED)["Fixed/1"]
+    assert compute_launch_fingerprints(fewer.agents[0])["Fixed/1"] == compute_launch_fingerprints(FIXED)["Fixed/1"]
     assert scale_agent(fewer, "Fixed", 3) == SPEC
 
 

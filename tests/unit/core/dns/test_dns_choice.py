@@ -7,7 +7,7 @@ from collections.abc import Collection
 import pytest
 from support.live_view_story import Story, registration
 
-from quaestor_actors.core.balancing.live_view import HealthChanged, LiveEntry, LoadRequestFailed
+from quaestor_actors.core.balancing.live_view import HealthChanged, LiveLocation, LoadRequestFailed
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.dns import choice
 from quaestor_actors.core.dns.choice import choose_locations
@@ -20,7 +20,7 @@ ONE, TWO, THREE = (registration(port) for port in (1, 2, 3))
 def chosen(story: Story, *, others: Collection[Registration] = ()) -> dict[int, int]:
     """Return the weights by port, in per cent and in the order of the answer."""
 
-    def in_order(entries: list[LiveEntry]) -> None:
+    def in_order(entries: list[LiveLocation]) -> None:
         entries.sort(key=lambda each: each.registration.location)
 
     found = choose_locations(story.view, ("", "Worker"), non_grpc_servers=others, shuffle=in_order)
@@ -57,7 +57,7 @@ def test__full_locations__still_get_some_clients() -> None:
 def test__servers_without_loads__are_equal() -> None:
     story = Story(ONE, TWO, THREE)
     story.serve(ONE)
-    story.on(LoadRequestFailed(registration=ONE, reason="unknown method", is_refusal=True))
+    story.on(LoadRequestFailed(registration=ONE, reason="unknown method", reports_no_load=True))
     for each in (TWO, THREE):
         story.on(HealthChanged(registration=each, health=Health.UNREACHABLE, detail="Socket closed"))
     assert chosen(story, others={TWO}) == {1: 100, 2: 100}
@@ -70,7 +70,7 @@ def test__all_are_busy__they_are_named() -> None:
 
 
 def test__very_many__the_answer_has_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(choice, "MAX_LOCATIONS", 2)
+    monkeypatch.setattr(choice, "MAX_LOCATIONS_PER_ANSWER", 2)
     story = Story(ONE, TWO, THREE)
     story.serve(ONE, TWO, THREE)
     assert list(chosen(story)) == [1, 2]

@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 from quaestor_actors.core.dns.names import (
     NoRecordsReason,
     ResolvedName,
-    ServiceName,
-    format_address_name,
-    format_server_name,
+    ResolvedServiceName,
+    format_dns_name_for_ip,
+    format_srv_target,
     resolve_name,
 )
 
@@ -21,12 +21,12 @@ GREETER, PROD, ORDERS, ODD = ("", "Greeter"), ("prod", "Greeter"), ("", "shop.v1
 SERVICES = [ORDERS, ODD, PROD, GREETER]
 
 
-def host(service: tuple[str, str]) -> ServiceName:
-    return ServiceName(service=service, has_addresses=True)
+def host(service: tuple[str, str]) -> ResolvedServiceName:
+    return ResolvedServiceName(service=service, has_address_records=True)
 
 
-def srv(service: tuple[str, str]) -> ServiceName:
-    return ServiceName(service=service, has_addresses=False)
+def srv(service: tuple[str, str]) -> ResolvedServiceName:
+    return ResolvedServiceName(service=service, has_address_records=False)
 
 
 @pytest.mark.parametrize(
@@ -81,12 +81,12 @@ def test__several_services_have_one_name__the_first_in_alphabetical_order_gets_i
     [("10.0.0.7", "10-0-0-7.addr"), ("::1", "0000-0000-0000-0000-0000-0000-0000-0001.addr")],
 )
 def test__an_address__has_a_name(address: str, name: str) -> None:
-    assert format_address_name(ip_address(address)) == name
+    assert format_dns_name_for_ip(ip_address(address)) == name
 
 
 @given(st.ip_addresses())
 def test__the_names_of_an_address_and_of_a_server__mean_the_address(address: IPv6Address) -> None:
-    for name in (format_address_name(address), format_server_name(address, 8080)):
+    for name in (format_dns_name_for_ip(address), format_srv_target(address, 8080)):
         assert resolve_name(name, [("addr", "Greeter")]) == address
 
 
@@ -98,4 +98,4 @@ def test__something_else_among_the_addresses__does_not_exist(name: str) -> None:
 @given(st.text(min_size=1), st.lists(st.tuples(st.text(max_size=4), st.text(min_size=1, max_size=4))))
 def test__any_name_and_services__there_is_a_meaning(name: str, services: list[tuple[str, str]]) -> None:
     found = resolve_name(name, services)
-    assert not isinstance(found, ServiceName) or found.service in services
+    assert not isinstance(found, ResolvedServiceName) or found.service in services

@@ -8,14 +8,14 @@ from itertools import count
 
 from quaestor_actors.core.etcd.founding import (
     DataStatus,
-    DiskState,
+    EtcdDiskState,
     HostReport,
-    NoReport,
+    MissingReportReason,
     StartupAction,
     build_founding_token,
     decide_startup,
 )
-from quaestor_actors.core.etcd.membership import AdmissionStep, ListedMember, plan_admission
+from quaestor_actors.core.etcd.membership import AdmissionStep, ListedEtcdMember, plan_admission
 
 
 @dataclass
@@ -37,13 +37,13 @@ class SimHost:
     address: str
     hosts: frozenset[str]
     """All hosts, as its services name them."""
-    disk: DiskState
+    disk: EtcdDiskState
     writes: int = 0
     """Those that its etcd has on its disk."""
     runs: bool = False
     """Whether etcd runs."""
     is_cut: bool = False
-    reports: dict[str, HostReport | NoReport] | None = None
+    reports: dict[str, HostReport | MissingReportReason] | None = None
     """What it has heard from the others, perhaps some time ago; None: it has not asked since it last did something."""
     invited: dict[str, str] = field(default_factory=dict)
     """The addresses of the hosts that it has made members, with their tickets."""
@@ -65,8 +65,8 @@ class FoundingWorld:
         self.forgetful: set[str] = set()
         """The members whose data are lost."""
 
-    def _empty(self) -> DiskState:
-        return DiskState(status=DataStatus.EMPTY, ticket=f"t{next(self._numbers)}")
+    def _empty(self) -> EtcdDiskState:
+        return EtcdDiskState(status=DataStatus.EMPTY, bootstrap_ticket=f"t{next(self._numbers)}")
 
     # What hosts see
 
@@ -85,10 +85,10 @@ class FoundingWorld:
         is_served = bool(self._voters(host)) and host.writes > 0
         members = frozenset(self.clusters[host.disk.cluster_id].members) if is_served else None
         disk = host.disk
-        if host.runs and not self._has_daemons and disk.founders != asker.disk.founders:
-            disk = replace(disk, founders={})
+        if host.runs and not self._has_daemons and disk.founder_tickets != asker.disk.founder_tickets:
+            disk = replace(disk, founder_tickets={})
         return HostReport(
-            disk=disk, hosts=host.hosts, members=members, invited_tickets=frozenset(host.invited.values())
+            disk=disk, hosts=host.hosts, members=members, admitted_tickets=frozenset(host.invited.values())
         )
 
     # What happens
@@ -97,7 +97,9 @@ class FoundingWorld:
         """Have a host ask the others."""
         reachable = self._reachable(host)
         found = {each.address: self._report(each, host) for each in reachable}
-        host.reports = {address: found.get(address, NoReport.LOST) for address in host.hosts - {host.address}}
+        host.reports = {
+            address: found.get(address, MissingReportReason.LOST) for address in host.hosts - {host.address}
+        }
 
     def act(self, host: SimHost, *, changes: int = 9, is_answered: bool = True) -> None:
         """Have a host do what follows from what it has heard.
@@ -122,9 +124,9 @@ class FoundingWorld:
             return
         match next_.action:
             case StartupAction.RECORD_FOUNDERS:
-                host.disk = replace(host.disk, founders=dict(next_.founders))
+                host.disk = replace(host.disk, founder_tickets=dict(next_.founder_tickets))
             case StartupAction.FOUND:
-                self._found(host, dict(next_.founders))
+                self._found(host, dict(next_.founder_tickets))
             case StartupAction.CONTINUE:
                 host.runs = True
             case StartupAction.MOVE_ASIDE:
@@ -141,7 +143,9 @@ class FoundingWorld:
 
     def _start(self, host: SimHost, cluster: str, member: str, founders: dict[str, str]) -> None:
         assert member not in self.forgetful, f"{host.address} takes part as {member}, whose data are lost"
-        host.disk = DiskState(status=DataStatus.FOUNDING, founders=founders, member_id=member, cluster_id=cluster)
+        host.disk = EtcdDiskState(
+            status=DataStatus.FOUNDING, founder_tickets=founders, member_id=member, cluster_id=cluster
+        )
         host.writes, host.runs = 0, True
 
     def _admit(self, asked: SimHost, newcomer: SimHost, *, changes: int, is_answered: bool) -> None:
@@ -149,11 +153,11 @@ class FoundingWorld:
         if cluster is None or not asked.runs or newcomer.address not in asked.hosts:
             return
         for _ in range(changes):
-            is_expected = asked.invited.get(newcomer.address) == newcomer.disk.ticket
+            is_expected = asked.invited.get(newcomer.address) == newcomer.disk.bootstrap_ticket
             if not is_expected and not self._voters(asked):
                 return
             listed = [
-                ListedMember(
+                ListedEtcdMember(
                     member_id=member,
                     name="",
                     peer_urls=(url,),
@@ -172,7 +176,7 @@ class FoundingWorld:
             if change.member_to_remove:
                 del cluster.members[change.member_to_remove]
             else:
-                asked.invited[newcomer.address] = newcomer.disk.ticket
+                asked.invited[newcomer.address] = newcomer.disk.bootstrap_ticket
                 cluster.members[f"m{next(self._numbers)}"] = newcomer.address
 
     def write(self, host: SimHost, quorum: Iterable[SimHost]) -> bool:
@@ -210,11 +214,11 @@ class FoundingWorld:
         """Return the members of a cluster that can never take part again once a host has lost its data."""
         others = [each.disk for each in self.hosts if each is not wiped]
         alive = {disk.member_id for disk in others}
-        tickets = {disk.ticket for disk in others if disk.ticket}
+        tickets = {disk.bootstrap_ticket for disk in others if disk.bootstrap_ticket}
         late = {
-            f"{build_founding_token(disk.founders)}/{address}"
+            f"{build_founding_token(disk.founder_tickets)}/{address}"
             for disk in others
-            for address, ticket in disk.founders.items()
+            for address, ticket in disk.founder_tickets.items()
             if ticket in tickets
         }
         invited = {

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quaestor_actors.core.etcd.damage import DataDigest, DataVerdict, judge_data
+from quaestor_actors.core.etcd.damage import DataDigest, DataVerdict, check_data_consistency
 
 A: DataDigest = (1, 5)
 B: DataDigest = (2, 5)
@@ -32,4 +32,4 @@ C: DataDigest = (1, 6)
 def test__a_host_gives_up_its_data_only_for_those_of_a_majority(
     own: DataDigest | None, others: list[DataDigest | None], expected: DataVerdict
 ) -> None:
-    assert judge_data(own, others) is expected
+    assert check_data_consistency(own, others) is expected

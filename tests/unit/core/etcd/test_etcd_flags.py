@@ -3,26 +3,26 @@
 from __future__ import annotations
 
 from quaestor_actors.core.etcd.flags import (
-    DERIVED_FLAGS,
+    GENERATED_FLAGS,
     drop_foreign_etcd_variables,
-    has_derived_arguments,
+    has_generated_arguments,
     has_initial_state_override,
     strip_workaround_arguments,
 )
-from quaestor_actors.core.etcd.known_bugs import UNATTENDED_ARGUMENTS
+from quaestor_actors.core.etcd.known_bugs import STANDALONE_WORKAROUND_ARGUMENTS
 
-OURS = tuple(f"--{flag}=x" for flag in DERIVED_FLAGS)
+OURS = tuple(f"--{flag}=x" for flag in GENERATED_FLAGS)
 ENVIRONMENT = {"ETCD_NAME": "other", "ETCD_WAL_DIR": "/other", "ETCDCTL_API": "3", "PATH": "/bin"}
 
 
 def test__derived_arguments__get_no_variable_of_another_etcd() -> None:
-    assert has_derived_arguments((*OURS, "--log-level", "warn"))
+    assert has_generated_arguments((*OURS, "--log-level", "warn"))
     assert drop_foreign_etcd_variables(OURS, ENVIRONMENT) == {"ETCDCTL_API": "3", "PATH": "/bin"}
 
 
 def test__own_arguments__get_the_variables_that_they_do_not_override() -> None:
     arguments = ("--name", "mine", "--data-dir=d")
-    assert not has_derived_arguments(arguments)
+    assert not has_generated_arguments(arguments)
     assert drop_foreign_etcd_variables(arguments, ENVIRONMENT).keys() == {"ETCD_WAL_DIR", "ETCDCTL_API", "PATH"}
 
 
@@ -32,9 +32,9 @@ def test__state_among_the_arguments_of_the_user__decides_the_start() -> None:
 
 
 def test__careful_arguments__are_removed_only_where_the_configuration_has_put_them() -> None:
-    assert strip_workaround_arguments((*OURS, *UNATTENDED_ARGUMENTS, "--debug")) == (*OURS, "--debug")
-    assert strip_workaround_arguments((*OURS, "--debug", *UNATTENDED_ARGUMENTS)) == (
+    assert strip_workaround_arguments((*OURS, *STANDALONE_WORKAROUND_ARGUMENTS, "--debug")) == (*OURS, "--debug")
+    assert strip_workaround_arguments((*OURS, "--debug", *STANDALONE_WORKAROUND_ARGUMENTS)) == (
         *OURS,
         "--debug",
-        *UNATTENDED_ARGUMENTS,
+        *STANDALONE_WORKAROUND_ARGUMENTS,
     )

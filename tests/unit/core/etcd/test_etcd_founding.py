@@ -9,24 +9,24 @@ import pytest
 
 from quaestor_actors.core.etcd.founding import (
     DataStatus,
-    DiskState,
+    EtcdDiskState,
     HostReport,
-    NoReport,
+    MissingReportReason,
     StartupAction,
     build_founding_token,
     decide_startup,
     explain_no_majority,
-    from_document,
-    to_document,
+    parse_host_report,
+    serialize_host_report,
 )
 from quaestor_actors.core.etcd.membership import (
     AdmissionStep,
     CannotJoinError,
-    ListedMember,
-    find_better_leader,
+    ListedEtcdMember,
+    find_better_etcd_leader,
     format_initial_cluster,
     is_next_to_enable_tls,
-    needs_plain_port,
+    needs_plaintext_peer_port,
     plan_admission,
     should_remove_member,
 )
@@ -37,60 +37,64 @@ OTHERS = frozenset({"b:1", "d:1"})
 SILENT = "the first start needs all hosts at once, and b:1 and c:1 do not answer"
 OTHER_LIST = "b:1 names other hosts (b:1, d:1): name the same ones everywhere"
 FOUNDERS = {"a:1": "ta", "b:1": "tb", "c:1": "tc"}
-FOUNDED = DiskState(status=DataStatus.FOUNDING, founders=FOUNDERS, member_id="1", cluster_id="9")
-SERVED = DiskState(status=DataStatus.MEMBER, founders=FOUNDERS, member_id="1", cluster_id="9")
+FOUNDED = EtcdDiskState(status=DataStatus.FOUNDING, founder_tickets=FOUNDERS, member_id="1", cluster_id="9")
+SERVED = EtcdDiskState(status=DataStatus.MEMBER, founder_tickets=FOUNDERS, member_id="1", cluster_id="9")
 
 
-def empty(ticket: str) -> DiskState:
-    return DiskState(status=DataStatus.EMPTY, ticket=ticket)
+def empty(ticket: str) -> EtcdDiskState:
+    return EtcdDiskState(status=DataStatus.EMPTY, bootstrap_ticket=ticket)
 
 
-def says(disk: DiskState, *, hosts: frozenset[str] = HOSTS, members: str | None = None) -> HostReport:
+def says(disk: EtcdDiskState, *, hosts: frozenset[str] = HOSTS, members: str | None = None) -> HostReport:
     return HostReport(disk=disk, hosts=hosts, members=None if members is None else frozenset(members))
 
 
 def test__hosts_without_data__found_one_cluster_from_their_tickets() -> None:
-    b, c = (says(replace(empty(ticket), founders=FOUNDERS)) for ticket in ("tb", "tc"))
+    b, c = (says(replace(empty(ticket), founder_tickets=FOUNDERS)) for ticket in ("tb", "tc"))
     assert (
         decide_startup("a:1", empty("ta"), HOSTS, {"b:1": b, "c:1": says(empty("tc"))}).action
         is StartupAction.RECORD_FOUNDERS
     )
     first = decide_startup("a:1", empty("ta"), HOSTS, {"b:1": b, "c:1": c})
     last = decide_startup("c:1", empty("tc"), HOSTS, {"b:1": says(empty("tb")), "a:1": says(FOUNDED)})
-    assert (first.action, first.founders) == (last.action, last.founders) == (StartupAction.FOUND, FOUNDERS)
-    assert build_founding_token(first.founders) != build_founding_token({**FOUNDERS, "c:1": "another disk"})
+    assert (
+        (first.action, first.founder_tickets) == (last.action, last.founder_tickets) == (StartupAction.FOUND, FOUNDERS)
+    )
+    assert build_founding_token(first.founder_tickets) != build_founding_token({**FOUNDERS, "c:1": "another disk"})
 
 
 @pytest.mark.parametrize(
     ("reports", "why"),
     [
-        ({"b:1": says(empty("tb")), "c:1": NoReport.LOST}, "the first start needs all hosts at once, and c:1 does"),
-        ({"b:1": NoReport.LOST, "c:1": NoReport.LOST}, SILENT),
-        ({"b:1": NoReport.FOREIGN, "c:1": NoReport.LOST}, "b:1 has another cookie: all hosts need the same one"),
+        ({"b:1": says(empty("tb")), "c:1": MissingReportReason.LOST}, ("the first start needs all hosts at once, "
+"and c:1 does")),
+        ({"b:1": MissingReportReason.LOST, "c:1": MissingReportReason.LOST}, SILENT),
+        ({"b:1": MissingReportReason.FOREIGN, "c:1": MissingReportReason.LOST}, ("b:1 has another cookie: "
+"all hosts need the same one")),
         # A host that is about to begin has no ticket yet.
-        ({"b:1": says(empty("")), "c:1": NoReport.LOST}, SILENT),
-        ({"b:1": says(empty("tb"), hosts=OTHERS), "c:1": NoReport.LOST}, OTHER_LIST),
-        ({"b:1": says(SERVED, hosts=OTHERS, members="123"), "c:1": NoReport.LOST}, OTHER_LIST),
+        ({"b:1": says(empty("")), "c:1": MissingReportReason.LOST}, SILENT),
+        ({"b:1": says(empty("tb"), hosts=OTHERS), "c:1": MissingReportReason.LOST}, OTHER_LIST),
+        ({"b:1": says(SERVED, hosts=OTHERS, members="123"), "c:1": MissingReportReason.LOST}, OTHER_LIST),
         ({"b:1": says(SERVED), "c:1": says(empty("tc"))}, "b:1 has the data"),
         ({"b:1": says(FOUNDED), "c:1": says(empty("tc"))}, "b:1 has begun without this host"),
     ],
 )  # fmt: skip
-def test__host_without_data__waits_and_says_why(reports: dict[str, HostReport | NoReport], why: str) -> None:
+def test__host_without_data__waits_and_says_why(reports: dict[str, HostReport | MissingReportReason], why: str) -> None:
     found = decide_startup("a:1", empty("another disk"), HOSTS, reports)
     assert found.action is StartupAction.WAIT
     assert found.wait_reason.startswith(why)
 
 
 def test__host_that_has_lost_its_data__asks_those_that_serve() -> None:
-    reports = {"b:1": says(SERVED, members="123"), "c:1": NoReport.LOST}
+    reports = {"b:1": says(SERVED, members="123"), "c:1": MissingReportReason.LOST}
     found = decide_startup("a:1", empty("another disk"), HOSTS, reports)
     assert (found.action, found.hosts_to_ask) == (StartupAction.ASK_TO_JOIN, ("b:1",))
 
 
 def test__host_that_has_a_place__asks_also_those_with_another_list() -> None:
-    report = replace(says(SERVED, hosts=OTHERS, members="123"), lists_requester=True)
+    report = replace(says(SERVED, hosts=OTHERS, members="123"), is_requester_a_member=True)
     assert (
-        decide_startup("a:1", empty("another disk"), HOSTS, {"b:1": report, "c:1": NoReport.LOST}).action
+        decide_startup("a:1", empty("another disk"), HOSTS, {"b:1": report, "c:1": MissingReportReason.LOST}).action
         is StartupAction.ASK_TO_JOIN
     )
 
@@ -98,23 +102,38 @@ def test__host_that_has_a_place__asks_also_those_with_another_list() -> None:
 @pytest.mark.parametrize(
     ("b", "c", "why"),
     [
-        (says(SERVED), NoReport.LOST, ""),
-        (NoReport.LOST, NoReport.LOST, "no majority: b:1 and c:1 do not answer, and 1 must come back"),
-        (says(empty("t")), NoReport.LOST, "no majority: c:1 does not answer, and 1 must come back; b:1 has no data"),
-        (NoReport.FOREIGN, NoReport.LOST, "b:1 has another cookie: all hosts need the same one"),
-        (says(empty("t")), says(empty("u")), "no majority: b:1 and c:1 have no data; if that is for good, continue on one host only, with its data: touch /alone"),  # noqa: E501
+        (says(SERVED), MissingReportReason.LOST, ""),
+        (
+            MissingReportReason.LOST,
+            MissingReportReason.LOST,
+            ("no majority: b:1 and c:1 do not answer, and 1 must come back"),
+        ),
+        (
+            says(empty("t")),
+            MissingReportReason.LOST,
+            ("no majority: c:1 does not answer, and 1 must come back; b:1 has no data"),
+        ),
+        (MissingReportReason.FOREIGN, MissingReportReason.LOST, "b:1 has another cookie: all hosts need the same one"),
+        (
+            says(empty("t")),
+            says(empty("u")),
+            (
+                "no majority: b:1 and c:1 have no data; if that is for good, continue on one host only, "
+                "with its data: touch /alone"
+            ),
+        ),
     ],
-)  # fmt: skip
+)
 def test__host_without_a_majority__says_what_it_sees(
-    b: HostReport | NoReport, c: HostReport | NoReport, why: str
+    b: HostReport | MissingReportReason, c: HostReport | MissingReportReason, why: str
 ) -> None:
     assert explain_no_majority({"b:1": b, "c:1": c}, configured_hosts=HOSTS, alone_file="/alone") == why
 
 
 def test__host_that_needs_a_removed_one__names_the_way_to_continue_alone() -> None:
-    assert explain_no_majority({"b:1": NoReport.LOST}, configured_hosts=["a:1"], alone_file="/alone").endswith(
-        "touch /alone"
-    )
+    assert explain_no_majority(
+        {"b:1": MissingReportReason.LOST}, configured_hosts=["a:1"], alone_file="/alone"
+    ).endswith("touch /alone")
 
 
 def test__host_with_data__goes_on_unless_it_was_removed() -> None:
@@ -123,18 +142,20 @@ def test__host_with_data__goes_on_unless_it_was_removed() -> None:
         ("123", StartupAction.CONTINUE),
         ("23", StartupAction.MOVE_ASIDE),
     ):
-        reports = {"b:1": says(replace(SERVED, member_id="2"), members=members), "c:1": NoReport.LOST}
+        reports = {"b:1": says(replace(SERVED, member_id="2"), members=members), "c:1": MissingReportReason.LOST}
         assert decide_startup("a:1", SERVED, HOSTS, reports).action is step
 
 
 def test__host_with_a_copy_of_another_one_s_data__moves_it_aside() -> None:
-    reports = {"b:1": says(SERVED, members="123"), "c:1": NoReport.LOST}
+    reports = {"b:1": says(SERVED, members="123"), "c:1": MissingReportReason.LOST}
     assert decide_startup("a:1", SERVED, HOSTS, reports).action is StartupAction.MOVE_ASIDE
 
 
 def test__host_with_data_of_another_cluster__keeps_them_and_names_the_remedy() -> None:
-    other = DiskState(status=DataStatus.MEMBER, member_id="1", cluster_id="8", directory="/data")
-    found = decide_startup("a:7170", other, HOSTS, {"b:1": says(SERVED, members="123"), "c:1": NoReport.LOST})
+    other = EtcdDiskState(status=DataStatus.MEMBER, member_id="1", cluster_id="8", directory="/data")
+    found = decide_startup(
+        "a:7170", other, HOSTS, {"b:1": says(SERVED, members="123"), "c:1": MissingReportReason.LOST}
+    )
     assert found.action is StartupAction.WAIT
     assert "remove /data" in found.wait_reason
 
@@ -142,7 +163,7 @@ def test__host_with_data_of_another_cluster__keeps_them_and_names_the_remedy() -
 def test__unfounded_cluster__is_given_up_when_no_majority_can_have_it() -> None:
     reports = {"b:1": says(empty("another disk")), "c:1": says(empty("tc"))}
     assert decide_startup("a:1", FOUNDED, HOSTS, reports).action is StartupAction.CONTINUE
-    reports["c:1"] = NoReport.LOST
+    reports["c:1"] = MissingReportReason.LOST
     assert decide_startup("a:1", FOUNDED, HOSTS, reports).action is StartupAction.CONTINUE
     reports["c:1"] = says(empty("one more disk"))
     assert decide_startup("a:1", FOUNDED, HOSTS, reports).action is StartupAction.MOVE_ASIDE
@@ -150,7 +171,7 @@ def test__unfounded_cluster__is_given_up_when_no_majority_can_have_it() -> None:
 
 def test__report__survives_its_way_as_json() -> None:
     for report in (says(SERVED, members="12"), says(empty("t"))):
-        assert from_document(json.loads(json.dumps(to_document(report)))) == report
+        assert parse_host_report(json.loads(json.dumps(serialize_host_report(report)))) == report
 
 
 # Members of etcd
@@ -158,8 +179,8 @@ def test__report__survives_its_way_as_json() -> None:
 URLS = {name: build_etcd_host(f"{name}:1").url for name in "abcd"}
 
 
-def member(name: str, *, serves: bool = True) -> ListedMember:
-    return ListedMember(
+def member(name: str, *, serves: bool = True) -> ListedEtcdMember:
+    return ListedEtcdMember(
         member_id=f"{name}0", name=name if serves else "", peer_urls=(URLS[name],), client_urls=("u",) if serves else ()
     )
 
@@ -168,13 +189,13 @@ def member(name: str, *, serves: bool = True) -> ListedMember:
     ("members", "hosts", "is_expected", "change"),
     [
         (["a", "b", "c"], "abc", False, AdmissionStep(member_to_remove="c0")),
-        (["a", "b"], "abc", False, AdmissionStep(should_add=True)),
+        (["a", "b"], "abc", False, AdmissionStep(should_add_member=True)),
         # Its place may be that of a host that has lost its data before it served.
         (["a", "b", "-c"], "abc", False, AdmissionStep(member_to_remove="c0")),
         (["a", "b", "-c"], "abc", True, AdmissionStep()),
         # Another machine takes the place of b.
         (["a", "b", "d"], "acd", False, AdmissionStep(member_to_remove="b0")),
-        (["a", "b"], "abcd", False, AdmissionStep(should_add=True)),
+        (["a", "b"], "abcd", False, AdmissionStep(should_add_member=True)),
     ],
 )
 def test__host_without_data__gets_in_by_one_change_after_the_other(
@@ -189,18 +210,18 @@ def test__member_that_serves__is_not_replaced_for_a_host_with_an_old_list() -> N
     listed, urls = [member(each) for each in "abd"], [URLS[each] for each in "abc"]
     assert plan_admission(listed, URLS["c"], urls, is_expected=False) == AdmissionStep(member_to_remove="d0")
     assert plan_admission(listed, URLS["c"], urls, is_expected=False, serving_ids=["d0"]) == AdmissionStep(
-        should_add=True
+        should_add_member=True
     )
 
 
 def test__members_without_tls__change_to_it_in_turn_when_all_have_certificates() -> None:
-    def known(name: str, peers: str, clients: str = "https") -> ListedMember:
+    def known(name: str, peers: str, clients: str = "https") -> ListedEtcdMember:
         return replace(member(name), peer_urls=(URLS[name].replace("https", peers),), client_urls=(f"{clients}://u",))
 
     a, b, c = (known(name, "http") for name in "abc")
-    assert needs_plain_port(a, [a, b, c], URLS["a"])
-    assert not needs_plain_port(a, [a], URLS["a"])
-    assert not needs_plain_port(known("a", "https"), [a, b, c], URLS["a"])
+    assert needs_plaintext_peer_port(a, [a, b, c], URLS["a"])
+    assert not needs_plaintext_peer_port(a, [a], URLS["a"])
+    assert not needs_plaintext_peer_port(known("a", "https"), [a, b, c], URLS["a"])
     assert not is_next_to_enable_tls(a, [a, b, known("c", "http", "http")], serving_ids=[])
     assert is_next_to_enable_tls(a, [a, b, c], serving_ids=[])
     assert not is_next_to_enable_tls(b, [a, b, c], serving_ids=["a0"])
@@ -221,19 +242,19 @@ def test__new_member__names_all_with_itself() -> None:
 def test__leader_of_etcd__moves_to_the_host_with_the_fewest_leaders() -> None:
     members = [member(name) for name in "abc"]
     leaders = [(URLS["a"], True), (URLS["b"], True), (URLS["c"], False)]
-    assert find_better_leader(members, URLS["a"], leaders) == "c0"
-    assert not find_better_leader(members, URLS["c"], leaders)
+    assert find_better_etcd_leader(members, URLS["a"], leaders) == "c0"
+    assert not find_better_etcd_leader(members, URLS["c"], leaders)
     # A host without members may be lost.
-    assert not find_better_leader(members, URLS["a"], leaders[:2])
+    assert not find_better_etcd_leader(members, URLS["a"], leaders[:2])
 
 
 def test__member_whose_host_nobody_names__is_removed_when_all_others_agree() -> None:
     gone = member("d")
     serves = says(SERVED, members="12")
-    reports = {"b:1": serves, "c:1": serves, gone.name: NoReport.LOST}
+    reports = {"b:1": serves, "c:1": serves, gone.name: MissingReportReason.LOST}
     assert should_remove_member(gone, HOSTS, reports)
     assert should_remove_member(gone, HOSTS, {**reports, gone.name: serves})
-    assert not should_remove_member(gone, HOSTS, {**reports, "c:1": NoReport.LOST})
+    assert not should_remove_member(gone, HOSTS, {**reports, "c:1": MissingReportReason.LOST})
     assert not should_remove_member(gone, HOSTS, {**reports, "c:1": says(SERVED)})
     # Its services still name it.
     assert not should_remove_member(gone, HOSTS, {**reports, gone.name: says(SERVED, hosts=OTHERS, members="12")})

@@ -20,12 +20,12 @@ from quaestor_actors.core.etcd.last_run import CRASHES_MEANING_DAMAGE, parse_las
 )
 def test__output__shows_a_crash_and_damage(output, expected):
     last = parse_last_run(output)
-    assert (last.has_crashed, last.is_damaged(1)) == expected
+    assert (last.has_crashed, last.has_damaged_data(1)) == expected
 
 
 def test__crash_without_a_cause__is_damage_only_if_it_repeats():
     last = parse_last_run("fatal error: fault")
-    assert [last.is_damaged(crashes) for crashes in (CRASHES_MEANING_DAMAGE - 1, CRASHES_MEANING_DAMAGE)] == [
+    assert [last.has_damaged_data(crashes) for crashes in (CRASHES_MEANING_DAMAGE - 1, CRASHES_MEANING_DAMAGE)] == [
         False,
         True,
     ]
@@ -37,5 +37,5 @@ def test__crash_without_a_cause__is_damage_only_if_it_repeats():
 def test__data_are_wrong__if_most_members_have_others(differing, members, is_wrong):
     line = '"msg":"found different hash values from remote peer","remote-peer-id":"a{}"\n'
     output = "".join(map(line.format, range(differing)))
-    assert not parse_last_run(output).is_outvoted(members)
-    assert parse_last_run(f"{output}found data inconsistency with peers").is_outvoted(members) is is_wrong
+    assert not parse_last_run(output).differs_from_majority(members)
+    assert parse_last_run(f"{output}found data inconsistency with peers").differs_from_majority(members) is is_wrong

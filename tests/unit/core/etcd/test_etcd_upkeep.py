@@ -19,7 +19,7 @@ from quaestor_actors.core.etcd.upkeep import (
 
 MB = 1_000_000
 RULES = UpkeepRules()
-ATTENDED = UpkeepRules(is_attended=True)
+ATTENDED = UpkeepRules(is_saved_by_daemon=True)
 EMPTY = EtcdStatus(member_id="1", has_leader=True, is_leader=True, revision=1, log_index=1, size_bytes=0, used_bytes=0)
 
 
@@ -45,7 +45,7 @@ class Leader:
 
     def check(self, now: float = 0.0) -> UpkeepActions:
         self.state, chores = decide_upkeep(self.state, self.status, now, self.rules)
-        if self.status.revision in chores.compactions:
+        if self.status.revision in chores.compaction_revisions:
             self.status = replace(self.status, used_bytes=self.values_bytes)
         if chores.should_flush_log:
             self.status = replace(self.status, log_index=self.status.log_index + upkeep.IN_MEMORY_LOG_ENTRIES)
@@ -73,36 +73,36 @@ def test__many_small_changes__need_no_empty_entries() -> None:
     for _ in range(500):
         leader.write(1000, 1000)
         leader.check()
-    assert any(each.compactions for each in leader.done)
+    assert any(each.compaction_revisions for each in leader.done)
     assert not any(each.should_flush_log for each in leader.done)
 
 
 def test__large_values__leave_room_for_a_history() -> None:
     leader = Leader(values_bytes=500 * MB)
     leader.write(1, 100)
-    assert leader.check().compactions
+    assert leader.check().compaction_revisions
     for _ in range(100):
         leader.write(1, 100)
-        assert not leader.check().compactions
+        assert not leader.check().compaction_revisions
 
 
 def test__retention_of_the_user__holds_until_half_of_the_quota() -> None:
-    leader = Leader(UpkeepRules(has_own_retention=True))
+    leader = Leader(UpkeepRules(has_user_retention=True))
     leader.write(1000, MB)
-    assert not leader.check().compactions
+    assert not leader.check().compaction_revisions
     leader.write(100, MB)
-    assert leader.check().compactions
+    assert leader.check().compaction_revisions
 
 
 def test__attended_etcd__is_saved_after_each_change_and_keeps_the_last_ones() -> None:
     leader = Leader(ATTENDED)
-    assert leader.check().compactions == ()
+    assert leader.check().compaction_revisions == ()
     leader.write(8, 1)
-    assert leader.check().compactions == (1,)
+    assert leader.check().compaction_revisions == (1,)
     leader.write(upkeep.MAX_HISTORY_REVISIONS + 4991, 1)
-    steps = (1, *leader.check().compactions)
+    steps = (1, *leader.check().compaction_revisions)
     assert steps[-1] == 5_000
-    assert all(0 < after - before <= upkeep.COMPACTION_BATCH for before, after in pairwise(steps))
+    assert all(0 < after - before <= upkeep.COMPACTION_BATCH_REVISIONS for before, after in pairwise(steps))
 
 
 def test__growth__shortens_the_pause_while_it_lasts() -> None:
@@ -110,14 +110,14 @@ def test__growth__shortens_the_pause_while_it_lasts() -> None:
     leader.write(10, MB)
     assert [leader.check().next_check_delay_s for _ in range(2)] == [
         upkeep.BUSY_CHECK_INTERVAL_S,
-        upkeep.CHECK_INTERVAL_S,
+        upkeep.UPKEEP_CHECK_INTERVAL_S,
     ]
 
 
 def test__full_database__is_compacted_then_defragmented_and_not_for_ever() -> None:
     leader = Leader(values_bytes=upkeep.DEFAULT_QUOTA_BYTES)
     leader.status = replace(leader.status, is_full=True)
-    assert leader.check().compactions
+    assert leader.check().compaction_revisions
     assert [leader.check().should_defragment for _ in range(4)] == [True, True, False, False]
     assert leader.check(now=upkeep.DEFRAGMENT_INTERVAL_S).should_defragment
     leader.write(1, 0)

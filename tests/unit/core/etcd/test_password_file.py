@@ -6,7 +6,7 @@ import codecs
 
 import pytest
 
-from quaestor_actors.core.etcd.password_file import MAX_BYTES, parse_password
+from quaestor_actors.core.etcd.password_file import MAX_PASSWORD_FILE_BYTES, parse_password
 
 
 @pytest.mark.parametrize(
@@ -17,7 +17,7 @@ from quaestor_actors.core.etcd.password_file import MAX_BYTES, parse_password
         codecs.BOM_UTF8 + "pässword\r\n".encode(),
         codecs.BOM_UTF16_LE + "pässword\r\n".encode("utf-16-le"),
         codecs.BOM_UTF16_BE + "pässword\n".encode("utf-16-be"),
-        ("pässword\n" + "ä" * MAX_BYTES).encode()[:MAX_BYTES],
+        ("pässword\n" + "ä" * MAX_PASSWORD_FILE_BYTES).encode()[:MAX_PASSWORD_FILE_BYTES],
     ],
     ids=["bare", "Windows", "Notepad", "UTF-16", "UTF-16 of others", "cut"],
 )

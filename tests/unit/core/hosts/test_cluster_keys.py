@@ -12,14 +12,14 @@ from quaestor_actors.core.spec import Slot
 
 names = st.text(min_size=1, max_size=8) | st.text("/%2F5ab", min_size=1, max_size=6)
 slots = st.builds(Slot, names, st.integers(1, 999_999_999))
-READERS = (cluster_keys.parse_host_key, cluster_keys.parse_slot_key, cluster_keys.parse_claim_key)
+READERS = (cluster_keys.parse_host_key, cluster_keys.parse_placement_key, cluster_keys.parse_claim_key)
 
 
 def test__keys__are_as_documented() -> None:
     slot = Slot("Worker", 2)
     assert cluster_keys.build_host_key("demo", "a1") == "quaestor/clusters/demo/hosts/a1"
     assert cluster_keys.build_coordinator_key("demo") == "quaestor/clusters/demo/coordinator"
-    assert cluster_keys.build_slot_key("demo", slot) == "quaestor/clusters/demo/slots/Worker/2"
+    assert cluster_keys.build_placement_key("demo", slot) == "quaestor/clusters/demo/slots/Worker/2"
     assert cluster_keys.build_claim_key("demo", slot) == "quaestor/clusters/demo/claims/Worker/2"
 
 
@@ -34,7 +34,7 @@ def test__slash_in_a_name__breaks_no_key() -> None:
 def test__any_names__are_read_back_from_their_keys(cluster: str, host: str, slot: Slot) -> None:
     found = {
         cluster_keys.build_host_key(cluster, host): (host, None, None),
-        cluster_keys.build_slot_key(cluster, slot): (None, slot, None),
+        cluster_keys.build_placement_key(cluster, slot): (None, slot, None),
         cluster_keys.build_claim_key(cluster, slot): (None, None, slot),
         cluster_keys.build_coordinator_key(cluster): (None, None, None),
     }
@@ -50,7 +50,7 @@ def test__key_of_another_cluster__is_ignored(cluster: str, other: str, host: str
     if cluster != other:
         for key in (
             cluster_keys.build_host_key(other, host),
-            cluster_keys.build_slot_key(other, slot),
+            cluster_keys.build_placement_key(other, slot),
             cluster_keys.build_claim_key(other, slot),
         ):
             assert not key.startswith(cluster_keys.build_cluster_prefix(cluster))
@@ -96,7 +96,7 @@ def test__text_with_a_meaning__is_the_key_with_that_meaning(rest: str) -> None:
     key = cluster_keys.build_cluster_prefix("demo") + rest
     if (host := cluster_keys.parse_host_key("demo", key)) is not None:
         assert key == cluster_keys.build_host_key("demo", host)
-    if (slot := cluster_keys.parse_slot_key("demo", key)) is not None:
-        assert key == cluster_keys.build_slot_key("demo", slot)
+    if (slot := cluster_keys.parse_placement_key("demo", key)) is not None:
+        assert key == cluster_keys.build_placement_key("demo", slot)
     if (slot := cluster_keys.parse_claim_key("demo", key)) is not None:
         assert key == cluster_keys.build_claim_key("demo", slot)

@@ -5,26 +5,26 @@ from __future__ import annotations
 import pytest
 from unit.core.coordination_world import agreed
 
-from quaestor_actors.core.follower import FIRST_RETRY_S, REFUSED_RETRY_S
+from quaestor_actors.core.follower import MIN_ETCD_RETRY_DELAY_S, RETRY_DELAY_AFTER_REFUSAL_S
 from quaestor_actors.core.hosts import cluster_keys, coordination
-from quaestor_actors.core.hosts.coordination import CoordinationRules, Effect, Event, KillSlots
-from quaestor_actors.core.hosts.grants import Grant, LeaseTerm, RunningSlotsChanged
+from quaestor_actors.core.hosts.coordination import CoordinationRules, Effect, Event, KillFloatingMembers
+from quaestor_actors.core.hosts.grants import FloatingMemberGrant, LeaseTerm, RunningMembersChanged
 from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.core.store import NO_LEASE, Deleted, KeyValue, Listing, WatchBatch
 from quaestor_actors.core.store_requests import (
-    ChangeFailed,
     ChangeStore,
     ClockAdvanced,
-    FollowingFailed,
     GrantLease,
     KeepLeaseAlive,
     KeyChangesReceived,
     KeysListed,
-    LeaseFailed,
+    LeaseConfirmed,
     LeaseGone,
-    LeaseHeld,
+    LeaseRequestFailed,
     ListAllKeys,
-    StoreChanged,
+    ListOrWatchFailed,
+    TransactionFailed,
+    TransactionFinished,
     WatchKeys,
 )
 
@@ -34,8 +34,8 @@ RULES = CoordinationRules(
 SLOT = Slot("Worker", 1)
 LEASE, OTHER = 7, 8
 START = 1000.0
-HELD = LeaseHeld(lease=LEASE, ttl_s=RULES.ttl_s)
-FAILED = LeaseFailed(reason="no answer")
+HELD = LeaseConfirmed(lease=LEASE, ttl_s=RULES.ttl_s)
+FAILED = LeaseRequestFailed(reason="no answer")
 TERM = LeaseTerm(lease=LEASE, ends_at=START + 5)
 
 
@@ -45,8 +45,8 @@ def entry(key: str, value: str, revision: int, lease: int = NO_LEASE) -> KeyValu
 
 HOST = entry(cluster_keys.build_host_key("demo", "a1"), "a1", 2, LEASE)
 COORDINATOR = entry(cluster_keys.build_coordinator_key("demo"), "a2", 3, OTHER)
-PLACE = entry(cluster_keys.build_slot_key("demo", SLOT), "a1", 4)
-ELSEWHERE = entry(cluster_keys.build_slot_key("demo", SLOT), "a2", 6)
+PLACE = entry(cluster_keys.build_placement_key("demo", SLOT), "a1", 4)
+ELSEWHERE = entry(cluster_keys.build_placement_key("demo", SLOT), "a2", 6)
 CLAIM = entry(cluster_keys.build_claim_key("demo", SLOT), "a1", 5, LEASE)
 ALL = (HOST, COORDINATOR, PLACE, CLAIM)
 
@@ -56,7 +56,7 @@ class Host:
 
     def __init__(self, *, term: LeaseTerm | None = None, granted: dict[Slot, int] | None = None) -> None:
         self.now = START
-        self.state = coordination.create_state(now=START, term=term, granted_tokens=granted)
+        self.state = coordination.create_coordination_state(now=START, term=term, granted_tokens=granted)
 
     def on(self, event: Event, *, after_s: float = 0.0) -> list[Effect]:
         self.now += after_s
@@ -97,14 +97,14 @@ def running() -> Host:
     host.on(HELD)
     host.read(*ALL)
     host.hear(revision=9)
-    host.on(RunningSlotsChanged(running_slots=frozenset({SLOT}), applied_grant=host.state.grant_number))
+    host.on(RunningMembersChanged(running_members=frozenset({SLOT}), applied_grant=host.state.grant_number))
     return host
 
 
 def test__restore__its_offset_gives_a_running_member_a_higher_token(running: Host) -> None:
-    (grant,) = running.hear(entry(cluster_keys.build_offset_key("demo"), "1000", 10))
-    assert isinstance(grant, Grant)
-    assert grant.tokens_by_slot == {SLOT: 1000 + CLAIM.create_revision}
+    (grant,) = running.hear(entry(cluster_keys.build_token_offset_key("demo"), "1000", 10))
+    assert isinstance(grant, FloatingMemberGrant)
+    assert grant.token_by_member == {SLOT: 1000 + CLAIM.create_revision}
 
 
 # The lease
@@ -112,23 +112,23 @@ def test__restore__its_offset_gives_a_running_member_a_higher_token(running: Hos
 
 def test__at_the_start__nothing_may_run_and_a_lease_and_the_keys_are_requested(host: Host) -> None:
     granted, *rest = host.wait(0)
-    assert isinstance(granted, Grant)
-    assert granted.tokens_by_slot == {}
+    assert isinstance(granted, FloatingMemberGrant)
+    assert granted.token_by_member == {}
     assert rest == [GrantLease(ttl_s=10.0), ListAllKeys(number=1)]
 
 
 def test__lease__is_kept_alive_every_refresh(running: Host) -> None:
-    assert running.deadline() == START + RULES.refresh_s
+    assert running.deadline() == START + RULES.refresh_interval_s
     for _ in range(3):
-        assert running.wait(RULES.refresh_s) == [KeepLeaseAlive(lease=LEASE)]
+        assert running.wait(RULES.refresh_interval_s) == [KeepLeaseAlive(lease=LEASE)]
         assert running.on(HELD) == []
 
 
 def test__failure_to_keep_the_lease_alive__is_followed_by_another_try_soon(running: Host) -> None:
-    running.wait(RULES.refresh_s)
+    running.wait(RULES.refresh_interval_s)
     assert running.on(FAILED) == []
-    assert running.deadline() == running.now + FIRST_RETRY_S
-    assert running.wait(FIRST_RETRY_S) == [KeepLeaseAlive(lease=LEASE)]
+    assert running.deadline() == running.now + MIN_ETCD_RETRY_DELAY_S
+    assert running.wait(MIN_ETCD_RETRY_DELAY_S) == [KeepLeaseAlive(lease=LEASE)]
     assert running.state.store_error == "no answer"
     running.on(HELD)
     assert running.state.store_error is None
@@ -137,7 +137,7 @@ def test__failure_to_keep_the_lease_alive__is_followed_by_another_try_soon(runni
 def test__lease__counts_from_before_the_request(host: Host) -> None:
     host.wait(0)
     host.on(HELD, after_s=1.5)
-    assert host.state.term == LeaseTerm(lease=LEASE, ends_at=START + RULES.ttl_s)
+    assert host.state.lease_term == LeaseTerm(lease=LEASE, ends_at=START + RULES.ttl_s)
 
 
 @pytest.mark.parametrize(("ttl_s", "counted_s"), [(30.0, 10.0), (4.0, 4.0)])
@@ -145,8 +145,8 @@ def test__lease_of_another_configuration__counts_for_the_shorter_time(
     host: Host, ttl_s: float, counted_s: float
 ) -> None:
     host.wait(0)
-    host.on(LeaseHeld(lease=LEASE, ttl_s=ttl_s))
-    assert host.state.term == LeaseTerm(lease=LEASE, ends_at=START + counted_s)
+    host.on(LeaseConfirmed(lease=LEASE, ttl_s=ttl_s))
+    assert host.state.lease_term == LeaseTerm(lease=LEASE, ends_at=START + counted_s)
 
 
 @pytest.mark.parametrize(("ttl_s", "margin_s"), [(2.0, 0.5), (5.0, 0.5), (10.0, 1.0), (60.0, 6.0)])
@@ -155,7 +155,7 @@ def test__margin__is_a_tenth_and_half_a_second_at_least(ttl_s: float, margin_s: 
 
 
 def test__host_without_answers__kills_its_floating_members_the_margin_before_its_lease_ends(running: Host) -> None:
-    running.wait(RULES.refresh_s)
+    running.wait(RULES.refresh_interval_s)
     last = START + RULES.ttl_s - RULES.margin_s
     assert running.deadline() == last
     assert running.wait(last - running.now - 0.001) == []
@@ -163,27 +163,27 @@ def test__host_without_answers__kills_its_floating_members_the_margin_before_its
     grant, kill = running.wait(0.001)
     assert not running.is_entitled()
     # The grant comes first, so that no agent restarts the killed member.
-    assert isinstance(grant, Grant)
-    assert grant.tokens_by_slot == {}
-    assert isinstance(kill, KillSlots)
+    assert isinstance(grant, FloatingMemberGrant)
+    assert grant.token_by_member == {}
+    assert isinstance(kill, KillFloatingMembers)
     assert kill.slots == {SLOT}
 
 
 def test__stopping_member__is_killed_too_when_the_lease_ends(running: Host) -> None:
-    assert [type(effect) for effect in running.hear(ELSEWHERE)] == [Grant]
-    running.wait(RULES.refresh_s)
+    assert [type(effect) for effect in running.hear(ELSEWHERE)] == [FloatingMemberGrant]
+    running.wait(RULES.refresh_interval_s)
     assert running.deadline() == START + RULES.ttl_s - RULES.margin_s
     effects = running.wait(RULES.ttl_s)
-    assert [effect.slots for effect in effects if isinstance(effect, KillSlots)] == [{SLOT}]
+    assert [effect.slots for effect in effects if isinstance(effect, KillFloatingMembers)] == [{SLOT}]
 
 
 def test__member_that_restarts_before_its_agent_knows_of_the_kill__is_killed_again(running: Host) -> None:
     running.wait(RULES.ttl_s)
-    running.on(RunningSlotsChanged(running_slots=frozenset(), applied_grant=running.state.grant_number - 1))
+    running.on(RunningMembersChanged(running_members=frozenset(), applied_grant=running.state.grant_number - 1))
     effects = running.on(
-        RunningSlotsChanged(running_slots=frozenset({SLOT}), applied_grant=running.state.grant_number - 1)
+        RunningMembersChanged(running_members=frozenset({SLOT}), applied_grant=running.state.grant_number - 1)
     )
-    assert [effect.slots for effect in effects if isinstance(effect, KillSlots)] == [{SLOT}]
+    assert [effect.slots for effect in effects if isinstance(effect, KillFloatingMembers)] == [{SLOT}]
 
 
 def test__host_whose_lease_is_kept_alive_after_all__may_run_its_members_again_if_it_still_has_the_claims(
@@ -192,40 +192,42 @@ def test__host_whose_lease_is_kept_alive_after_all__may_run_its_members_again_if
     running.wait(RULES.ttl_s)
     before = running.state.grant_number
     running.on(FAILED)
-    assert running.wait(FIRST_RETRY_S) == [
-        KillSlots(
+    assert running.wait(MIN_ETCD_RETRY_DELAY_S) == [
+        KillFloatingMembers(
             slots=frozenset({SLOT}), reason="the host's lease could not be kept alive, so another host may run it"
         ),
         KeepLeaseAlive(lease=LEASE),
     ]
-    running.on(RunningSlotsChanged(running_slots=frozenset(), applied_grant=before))
+    running.on(RunningMembersChanged(running_members=frozenset(), applied_grant=before))
     assert running.on(HELD) == [ListAllKeys(number=running.state.follower.request_number)]
-    assert running.read(*ALL)[0] == Grant(number=before + 1, tokens_by_slot={SLOT: CLAIM.create_revision})
+    assert running.read(*ALL)[0] == FloatingMemberGrant(
+        number=before + 1, token_by_member={SLOT: CLAIM.create_revision}
+    )
 
 
 def test__host_whose_lease_ended_as_it_was_kept_alive__may_run_nothing(running: Host) -> None:
-    running.wait(RULES.refresh_s)
+    running.wait(RULES.refresh_interval_s)
     # The answer arrives before the host has looked at its clock.
-    grant, kill, *_ = running.on(HELD, after_s=RULES.ttl_s - RULES.margin_s - RULES.refresh_s)
-    assert isinstance(grant, Grant)
-    assert isinstance(kill, KillSlots)
-    assert (grant.tokens_by_slot, kill.slots) == ({}, {SLOT})
+    grant, kill, *_ = running.on(HELD, after_s=RULES.ttl_s - RULES.margin_s - RULES.refresh_interval_s)
+    assert isinstance(grant, FloatingMemberGrant)
+    assert isinstance(kill, KillFloatingMembers)
+    assert (grant.token_by_member, kill.slots) == ({}, {SLOT})
     assert running.is_entitled()
-    assert not any(isinstance(effect, Grant) for effect in running.read(COORDINATOR))
+    assert not any(isinstance(effect, FloatingMemberGrant) for effect in running.read(COORDINATOR))
 
 
 def test__answer_after_the_possible_end_of_the_lease__entitles_to_nothing(running: Host) -> None:
-    running.wait(RULES.refresh_s)
+    running.wait(RULES.refresh_interval_s)
     effects = running.on(HELD, after_s=RULES.ttl_s)
-    assert any(isinstance(effect, KillSlots) for effect in effects)
+    assert any(isinstance(effect, KillFloatingMembers) for effect in effects)
     assert not running.is_entitled()
 
 
 def test__ended_lease__members_are_killed_and_a_new_lease_and_all_keys_are_requested(running: Host) -> None:
-    running.wait(RULES.refresh_s)
+    running.wait(RULES.refresh_interval_s)
     grant, kill, *rest = running.on(LeaseGone(lease=LEASE))
-    assert isinstance(grant, Grant)
-    assert isinstance(kill, KillSlots)
+    assert isinstance(grant, FloatingMemberGrant)
+    assert isinstance(kill, KillFloatingMembers)
     assert rest == [GrantLease(ttl_s=10.0), ListAllKeys(number=running.state.follower.request_number)]
 
 
@@ -236,40 +238,40 @@ def test__successor__keeps_the_lease_and_its_members() -> None:
     host = Host(term=TERM, granted={SLOT: CLAIM.create_revision})
     assert host.is_entitled()
     grant, *rest = host.wait(0)
-    assert isinstance(grant, Grant)
-    assert grant.tokens_by_slot == {SLOT: CLAIM.create_revision}
+    assert isinstance(grant, FloatingMemberGrant)
+    assert grant.token_by_member == {SLOT: CLAIM.create_revision}
     assert rest == [KeepLeaseAlive(lease=LEASE), ListAllKeys(number=1)]
-    assert host.on(RunningSlotsChanged(running_slots=frozenset({SLOT}), applied_grant=grant.number)) == []
+    assert host.on(RunningMembersChanged(running_members=frozenset({SLOT}), applied_grant=grant.number)) == []
     assert host.read(*ALL) == [WatchKeys(number=2, from_revision=10)]
 
 
 def test__successor_after_the_end_of_the_lease__kills_what_was_granted() -> None:
     host = Host(term=LeaseTerm(lease=LEASE, ends_at=START - 1), granted={SLOT: 5})
     effects = host.wait(0)
-    assert [effect.slots for effect in effects if isinstance(effect, KillSlots)] == [{SLOT}]
+    assert [effect.slots for effect in effects if isinstance(effect, KillFloatingMembers)] == [{SLOT}]
     assert KeepLeaseAlive(lease=LEASE) in effects
 
 
 def test__successor_without_a_term__kills_all_reported_members() -> None:
     host = Host()
     host.wait(0)
-    effects = host.on(RunningSlotsChanged(running_slots=frozenset({SLOT}), applied_grant=0))
-    assert [effect.slots for effect in effects if isinstance(effect, KillSlots)] == [{SLOT}]
+    effects = host.on(RunningMembersChanged(running_members=frozenset({SLOT}), applied_grant=0))
+    assert [effect.slots for effect in effects if isinstance(effect, KillFloatingMembers)] == [{SLOT}]
 
 
 def test__successor_without_a_term__kills_members_of_its_predecessors_lease() -> None:
     host = Host()
     host.wait(0)
-    host.on(LeaseHeld(lease=OTHER, ttl_s=10.0))
+    host.on(LeaseConfirmed(lease=OTHER, ttl_s=10.0))
     host.read(*ALL)
-    effects = host.on(RunningSlotsChanged(running_slots=frozenset({SLOT}), applied_grant=0))
-    assert [effect.slots for effect in effects if isinstance(effect, KillSlots)] == [{SLOT}]
+    effects = host.on(RunningMembersChanged(running_members=frozenset({SLOT}), applied_grant=0))
+    assert [effect.slots for effect in effects if isinstance(effect, KillFloatingMembers)] == [{SLOT}]
 
 
 def test__grants__have_greater_numbers_than_all_of_a_predecessor(running: Host) -> None:
     host = Host(term=TERM)
     host.now += 0.1
-    successor = coordination.create_state(now=host.now, term=TERM)
+    successor = coordination.create_coordination_state(now=host.now, term=TERM)
     assert successor.grant_number > running.state.grant_number
 
 
@@ -277,9 +279,9 @@ def test__applied_grant_of_a_predecessor__does_not_count_for_the_successor(runni
     applied = running.state.grant_number
     host = Host(term=TERM, granted={})
     host.now = START + 1.0
-    host.state = coordination.create_state(now=host.now, term=TERM)
+    host.state = coordination.create_coordination_state(now=host.now, term=TERM)
     host.wait(0)
-    host.on(RunningSlotsChanged(running_slots=frozenset(), applied_grant=applied))
+    host.on(RunningMembersChanged(running_members=frozenset(), applied_grant=applied))
     effects = [*host.read(HOST, COORDINATOR, ELSEWHERE, CLAIM), *host.hear(revision=9)]
     assert not any(isinstance(effect, ChangeStore) for effect in effects)
 
@@ -287,27 +289,27 @@ def test__applied_grant_of_a_predecessor__does_not_count_for_the_successor(runni
 def test__successor_without_a_term__kills_reported_members_without_waiting_for_a_list() -> None:
     host = Host()
     host.wait(0)
-    host.on(LeaseHeld(lease=OTHER, ttl_s=10.0))
-    effects = host.on(RunningSlotsChanged(running_slots=frozenset({SLOT}), applied_grant=0))
-    assert [effect.slots for effect in effects if isinstance(effect, KillSlots)] == [{SLOT}]
+    host.on(LeaseConfirmed(lease=OTHER, ttl_s=10.0))
+    effects = host.on(RunningMembersChanged(running_members=frozenset({SLOT}), applied_grant=0))
+    assert [effect.slots for effect in effects if isinstance(effect, KillFloatingMembers)] == [{SLOT}]
 
 
 def test__member_that_restarts_after_the_lease_was_lost__is_killed_before_anything_is_listed(
     running: Host,
 ) -> None:
-    running.wait(RULES.refresh_s)
+    running.wait(RULES.refresh_interval_s)
     running.on(LeaseGone(lease=LEASE))
-    running.on(RunningSlotsChanged(running_slots=frozenset(), applied_grant=running.state.grant_number - 1))
-    running.on(LeaseHeld(lease=OTHER, ttl_s=10.0))
+    running.on(RunningMembersChanged(running_members=frozenset(), applied_grant=running.state.grant_number - 1))
+    running.on(LeaseConfirmed(lease=OTHER, ttl_s=10.0))
     effects = running.on(
-        RunningSlotsChanged(running_slots=frozenset({SLOT}), applied_grant=running.state.grant_number - 1)
+        RunningMembersChanged(running_members=frozenset({SLOT}), applied_grant=running.state.grant_number - 1)
     )
-    assert [effect.slots for effect in effects if isinstance(effect, KillSlots)] == [{SLOT}]
+    assert [effect.slots for effect in effects if isinstance(effect, KillFloatingMembers)] == [{SLOT}]
 
 
 def test__member_that_is_stopping_when_the_watch_breaks__may_finish(running: Host) -> None:
     running.hear(ELSEWHERE)
-    assert running.on(FollowingFailed(number=running.state.follower.request_number, reason="broken")) == []
+    assert running.on(ListOrWatchFailed(number=running.state.follower.request_number, reason="broken")) == []
 
 
 # Following the store
@@ -329,26 +331,26 @@ def test__answer_of_an_older_list_or_watch__is_dropped(running: Host) -> None:
     for event in (
         KeysListed(number=old, listing=Listing(revision=10, entries=())),
         KeyChangesReceived(number=old, batch=WatchBatch(revision=10, events=(gone,))),
-        FollowingFailed(number=old, reason="broken"),
+        ListOrWatchFailed(number=old, reason="broken"),
     ):
         assert running.on(event) == []
         assert running.state == before
 
 
 def test__broken_watch__all_keys_are_listed_again_soon_and_members_run_on(running: Host) -> None:
-    assert running.on(FollowingFailed(number=running.state.follower.request_number, reason="broken")) == []
-    assert running.deadline() == running.now + FIRST_RETRY_S
-    (again,) = running.wait(FIRST_RETRY_S)
+    assert running.on(ListOrWatchFailed(number=running.state.follower.request_number, reason="broken")) == []
+    assert running.deadline() == running.now + MIN_ETCD_RETRY_DELAY_S
+    (again,) = running.wait(MIN_ETCD_RETRY_DELAY_S)
     assert isinstance(again, ListAllKeys)
     assert isinstance(running.read(*ALL)[0], WatchKeys)
-    assert running.state.granted_tokens == {SLOT: CLAIM.create_revision}
+    assert running.state.token_by_granted_member == {SLOT: CLAIM.create_revision}
 
 
 def test__store_that_has_lost_data__is_listed_again(host: Host) -> None:
     host.wait(0)
     host.read(HOST, revision=20)
     host.hear(revision=3)
-    assert isinstance(host.wait(FIRST_RETRY_S)[0], ListAllKeys)
+    assert isinstance(host.wait(MIN_ETCD_RETRY_DELAY_S)[0], ListAllKeys)
 
 
 def test__during_a_change__nothing_is_listed(host: Host) -> None:
@@ -356,9 +358,9 @@ def test__during_a_change__nothing_is_listed(host: Host) -> None:
     host.on(HELD)
     changes = [effect for effect in [*host.read(), *host.hear(revision=9)] if isinstance(effect, ChangeStore)]
     assert len(changes) == 1
-    host.on(FollowingFailed(number=host.state.follower.request_number, reason="broken"))
-    assert host.wait(FIRST_RETRY_S) == []
-    answer = StoreChanged(number=changes[0].number, has_succeeded=True, revision=10)
+    host.on(ListOrWatchFailed(number=host.state.follower.request_number, reason="broken"))
+    assert host.wait(MIN_ETCD_RETRY_DELAY_S) == []
+    answer = TransactionFinished(number=changes[0].number, has_succeeded=True, revision=10)
     assert host.on(answer) == [ListAllKeys(number=host.state.follower.request_number)]
 
 
@@ -366,9 +368,9 @@ def test__wiped_store__is_changed_again_in_spite_of_its_low_revisions(host: Host
     host.wait(0)
     host.on(HELD)
     host.read(revision=5000)
-    host.on(StoreChanged(number=1, has_succeeded=True, revision=5001))
-    assert host.on(FollowingFailed(number=host.state.follower.request_number, reason="broken")) == []
-    host.wait(FIRST_RETRY_S)
+    host.on(TransactionFinished(number=1, has_succeeded=True, revision=5001))
+    assert host.on(ListOrWatchFailed(number=host.state.follower.request_number, reason="broken")) == []
+    host.wait(MIN_ETCD_RETRY_DELAY_S)
     assert any(isinstance(effect, ChangeStore) for effect in host.read(revision=1))
 
 
@@ -376,8 +378,8 @@ def test__change_of_unknown_outcome__everything_is_listed_before_the_next(host: 
     host.wait(0)
     host.on(HELD)
     host.read()
-    assert host.on(ChangeFailed(number=1, reason="no answer")) == []
-    assert [type(effect) for effect in host.wait(FIRST_RETRY_S)] == [ListAllKeys]
+    assert host.on(TransactionFailed(number=1, reason="no answer")) == []
+    assert [type(effect) for effect in host.wait(MIN_ETCD_RETRY_DELAY_S)] == [ListAllKeys]
     assert [type(effect) for effect in host.read()] == [WatchKeys]
     assert [type(effect) for effect in host.wait(0.5)] == [ChangeStore]
 
@@ -386,9 +388,9 @@ def test__refused_change__is_repeated_late_and_is_trouble_until_then(host: Host)
     host.wait(0)
     host.on(HELD)
     host.read()
-    host.on(ChangeFailed(number=1, reason="denied", is_refused=True))
-    host.wait(FIRST_RETRY_S)
-    effects = [*host.read(), *host.hear(revision=9), *host.wait(REFUSED_RETRY_S - 0.1), *host.on(HELD)]
+    host.on(TransactionFailed(number=1, reason="denied", is_refused=True))
+    host.wait(MIN_ETCD_RETRY_DELAY_S)
+    effects = [*host.read(), *host.hear(revision=9), *host.wait(RETRY_DELAY_AFTER_REFUSAL_S - 0.1), *host.on(HELD)]
     assert not any(isinstance(effect, ChangeStore) for effect in effects)
     assert host.state.store_error == "denied"
     assert any(isinstance(effect, ChangeStore) for effect in host.wait(0.1))

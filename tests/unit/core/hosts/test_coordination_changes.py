@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 from unit.core.coordination_world import agreed
 
-from quaestor_actors.core.follower import FIRST_RETRY_S
+from quaestor_actors.core.follower import MIN_ETCD_RETRY_DELAY_S
 from quaestor_actors.core.hosts import cluster_keys, coordination
-from quaestor_actors.core.hosts.coordination import CoordinationRules, Effect, Event, KillSlots
-from quaestor_actors.core.hosts.grants import Grant, HostLeaving, RunningSlotsChanged
+from quaestor_actors.core.hosts.coordination import CoordinationRules, Effect, Event, KillFloatingMembers
+from quaestor_actors.core.hosts.grants import FloatingMemberGrant, HostLeaving, RunningMembersChanged
 from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.core.store import (
     MAX_OPERATIONS,
@@ -27,15 +27,15 @@ from quaestor_actors.core.store import (
 from quaestor_actors.core.store_requests import (
     ChangeStore,
     ClockAdvanced,
-    FollowingFailed,
     GrantLease,
     KeyChangesReceived,
     KeysListed,
+    LeaseConfirmed,
     LeaseGone,
-    LeaseHeld,
     ListAllKeys,
+    ListOrWatchFailed,
     RevokeLease,
-    StoreChanged,
+    TransactionFinished,
 )
 
 CONDITIONS = 128
@@ -55,8 +55,8 @@ HERE = entry(cluster_keys.build_host_key("demo", "a1"), "a1", 2, LEASE)
 THERE = entry(cluster_keys.build_host_key("demo", "a2"), "a2", 2, OTHER)
 COORDINATES = entry(cluster_keys.build_coordinator_key("demo"), "a1", 3, LEASE)
 FOLLOWS = entry(cluster_keys.build_coordinator_key("demo"), "a2", 3, OTHER)
-PLACE = entry(cluster_keys.build_slot_key("demo", SLOT), "a1", 4)
-ELSEWHERE = entry(cluster_keys.build_slot_key("demo", SLOT), "a2", 6)
+PLACE = entry(cluster_keys.build_placement_key("demo", SLOT), "a1", 4)
+ELSEWHERE = entry(cluster_keys.build_placement_key("demo", SLOT), "a2", 6)
 CLAIM = entry(cluster_keys.build_claim_key("demo", SLOT), "a1", 5, LEASE)
 CLAIMED = entry(cluster_keys.build_claim_key("demo", SLOT), "a2", 5, OTHER)
 
@@ -66,9 +66,9 @@ class Host:
 
     def __init__(self, *entries: KeyValue, rules: CoordinationRules = RULES) -> None:
         self.now, self.rules = 1000.0, rules
-        self.state = coordination.create_state(now=self.now)
+        self.state = coordination.create_coordination_state(now=self.now)
         self.on(ClockAdvanced())
-        self.on(LeaseHeld(lease=LEASE, ttl_s=rules.ttl_s))
+        self.on(LeaseConfirmed(lease=LEASE, ttl_s=rules.ttl_s))
         listing = Listing(revision=9, entries=(agreed(rules, replace(rules, host="a2")), *entries))
         self.first = self.on(KeysListed(number=self.state.follower.request_number, listing=listing))
 
@@ -85,7 +85,7 @@ class Host:
     def runs(self, *slots: Slot, behind: int = 0) -> list[Effect]:
         """Report the running members; `behind`: how many grants are not applied yet."""
         return self.on(
-            RunningSlotsChanged(running_slots=frozenset(slots), applied_grant=self.state.grant_number - behind)
+            RunningMembersChanged(running_members=frozenset(slots), applied_grant=self.state.grant_number - behind)
         )
 
 
@@ -94,7 +94,7 @@ def changes(effects: list[Effect]) -> list[ChangeStore]:
 
 
 def grants(effects: list[Effect]) -> list[dict[Slot, int]]:
-    return [dict(effect.tokens_by_slot) for effect in effects if isinstance(effect, Grant)]
+    return [dict(effect.token_by_member) for effect in effects if isinstance(effect, FloatingMemberGrant)]
 
 
 # The host's presence and the coordinator
@@ -125,21 +125,21 @@ def test__present_host__coordinates_unless_another_one_does() -> None:
 
 def test__next_change__waits_until_the_watch_has_delivered_the_last_one() -> None:
     host = Host()
-    assert not changes(host.on(StoreChanged(number=1, has_succeeded=True, revision=10)))
+    assert not changes(host.on(TransactionFinished(number=1, has_succeeded=True, revision=10)))
     assert len(changes(host.hear(replace(HERE, mod_revision=10)))) == 1
 
 
 def test__change_that_the_watch_delivers_before_its_answer__still_waits_for_the_answer() -> None:
     host = Host()
     assert not changes(host.hear(replace(HERE, mod_revision=10)))
-    assert len(changes(host.on(StoreChanged(number=1, has_succeeded=True, revision=10)))) == 1
+    assert len(changes(host.on(TransactionFinished(number=1, has_succeeded=True, revision=10)))) == 1
 
 
 def test__change_whose_conditions_do_not_hold__is_decided_again_soon() -> None:
     host = Host()
-    assert not changes(host.on(StoreChanged(number=1, has_succeeded=False, revision=12)))
-    assert coordination.find_next_deadline(host.state, host.now, RULES) == host.now + FIRST_RETRY_S
-    assert len(changes(host.on(ClockAdvanced(), after_s=FIRST_RETRY_S))) == 1
+    assert not changes(host.on(TransactionFinished(number=1, has_succeeded=False, revision=12)))
+    assert coordination.find_next_deadline(host.state, host.now, RULES) == host.now + MIN_ETCD_RETRY_DELAY_S
+    assert len(changes(host.on(ClockAdvanced(), after_s=MIN_ETCD_RETRY_DELAY_S))) == 1
 
 
 def test__host_whose_lease_is_nearly_over__changes_nothing() -> None:
@@ -174,7 +174,7 @@ def test__new_coordinator__keeps_right_places() -> None:
 
 
 def test__member_that_is_no_longer_configured__has_no_place() -> None:
-    surplus = entry(cluster_keys.build_slot_key("demo", Slot("Worker", 2)), "a2", 4)
+    surplus = entry(cluster_keys.build_placement_key("demo", Slot("Worker", 2)), "a2", 4)
     (change,) = changes(Host(HERE, THERE, COORDINATES, ELSEWHERE, surplus).first)
     assert change.operations == (Delete(key=surplus.key),)
     assert HasRevision(key=surplus.key, mod_revision=4) in change.conditions
@@ -259,9 +259,9 @@ def test__lost_claim__member_is_killed_and_claimed_again() -> None:
     host = Host(HERE, FOLLOWS, PLACE, CLAIM)
     host.runs(SLOT)
     grant, kill, change = host.hear(Deleted(key=CLAIM.key, mod_revision=10))
-    assert isinstance(grant, Grant)
-    assert grant.tokens_by_slot == {}
-    assert isinstance(kill, KillSlots)
+    assert isinstance(grant, FloatingMemberGrant)
+    assert grant.token_by_member == {}
+    assert isinstance(kill, KillFloatingMembers)
     assert kill.slots == {SLOT}
     assert isinstance(change, ChangeStore)
     assert change.operations == (Put(key=CLAIM.key, value="a1", lease=LEASE),)
@@ -284,12 +284,12 @@ def test__host_without_members_that_leaves__releases_its_claims_and_revokes_its_
     host = Host(HERE, FOLLOWS, PLACE, CLAIM)
     host.runs(SLOT)
     host.on(HostLeaving())
-    host.on(StoreChanged(number=1, has_succeeded=True, revision=10))
+    host.on(TransactionFinished(number=1, has_succeeded=True, revision=10))
     assert host.hear(Deleted(key=HERE.key, mod_revision=10)) == []
     (released,) = host.runs()
     assert isinstance(released, ChangeStore)
     assert released.operations == (Delete(key=CLAIM.key),)
-    host.on(StoreChanged(number=2, has_succeeded=True, revision=11))
+    host.on(TransactionFinished(number=2, has_succeeded=True, revision=11))
     assert host.hear(Deleted(key=CLAIM.key, mod_revision=11)) == [RevokeLease(lease=LEASE)]
     assert host.on(ClockAdvanced(), after_s=30) == []
 
@@ -297,7 +297,7 @@ def test__host_without_members_that_leaves__releases_its_claims_and_revokes_its_
 def test__leaving_host__claims_nothing_and_does_not_coordinate() -> None:
     host = Host(HERE, FOLLOWS)
     host.on(HostLeaving())
-    host.on(StoreChanged(number=1, has_succeeded=True, revision=10))
+    host.on(TransactionFinished(number=1, has_succeeded=True, revision=10))
     gone = [Deleted(key=each.key, mod_revision=10) for each in (HERE, FOLLOWS)]
     assert not changes(host.hear(*gone, replace(PLACE, mod_revision=10)))
 
@@ -305,8 +305,8 @@ def test__leaving_host__claims_nothing_and_does_not_coordinate() -> None:
 @pytest.mark.parametrize("said", ["nothing", "older"])
 def test__leaving_host__keeps_its_lease_until_all_agents_have_confirmed_that_nothing_runs(said: str) -> None:
     host = Host(FOLLOWS)
-    host.on(StoreChanged(number=1, has_succeeded=False, revision=9))
-    effects = host.on(HostLeaving(), after_s=FIRST_RETRY_S)
+    host.on(TransactionFinished(number=1, has_succeeded=False, revision=9))
+    effects = host.on(HostLeaving(), after_s=MIN_ETCD_RETRY_DELAY_S)
     if said == "older":
         effects += host.runs(behind=1)
     assert not any(isinstance(effect, RevokeLease) for effect in effects)
@@ -316,7 +316,7 @@ def test__leaving_host__keeps_its_lease_until_all_agents_have_confirmed_that_not
 def test__host_that_leaves_during_an_outage_of_the_store__stops_its_members() -> None:
     host = Host(HERE, FOLLOWS, PLACE, CLAIM)
     host.runs(SLOT)
-    host.on(FollowingFailed(number=host.state.follower.request_number, reason="broken"))
+    host.on(ListOrWatchFailed(number=host.state.follower.request_number, reason="broken"))
     assert grants(host.on(HostLeaving())) == [{}]
     assert not any(isinstance(effect, RevokeLease) for effect in host.runs())
 
@@ -325,8 +325,8 @@ def test__leaving_host_that_loses_its_lease__requests_no_other() -> None:
     host = Host(HERE, FOLLOWS, PLACE, CLAIM)
     host.runs(SLOT)
     host.on(HostLeaving())
-    host.on(ClockAdvanced(), after_s=RULES.refresh_s)
+    host.on(ClockAdvanced(), after_s=RULES.refresh_interval_s)
     effects = host.on(LeaseGone(lease=LEASE))
-    assert [effect.slots for effect in effects if isinstance(effect, KillSlots)] == [{SLOT}]
+    assert [effect.slots for effect in effects if isinstance(effect, KillFloatingMembers)] == [{SLOT}]
     assert not any(isinstance(effect, GrantLease) for effect in effects)
-    assert {type(effect) for effect in host.on(ClockAdvanced(), after_s=60)} <= {ListAllKeys, KillSlots}
+    assert {type(effect) for effect in host.on(ClockAdvanced(), after_s=60)} <= {ListAllKeys, KillFloatingMembers}

@@ -9,14 +9,14 @@ from unit.core.coordination_host import STEP, STEP_S, Machine
 from unit.core.coordination_world import CLUSTER, World
 
 from quaestor_actors.core.hosts import cluster_keys, step_record
-from quaestor_actors.core.hosts.grants import StepOutcome, StepResult
+from quaestor_actors.core.hosts.grants import StepRunOutcome, StepRunResult
 from quaestor_actors.core.spec import Floating
 from quaestor_actors.core.store import Put
 from quaestor_actors.core.store_requests import ChangeStore
 
 TTL_S = 5.0
 ENOUGH_S = STEP_S + 1.5
-SUCCEEDED, FAILED = StepOutcome.SUCCEEDED, StepOutcome.FAILED
+SUCCEEDED, FAILED = StepRunOutcome.SUCCEEDED, StepRunOutcome.FAILED
 
 
 def start(*floating: Floating, seed: int = 0) -> tuple[World, list[Machine]]:
@@ -162,7 +162,7 @@ def coordinator(world: World) -> str:
 @pytest.mark.parametrize("text", ["", "[]", '{"version":2,"runs":[]}', '{"version":1,"runs":[{"number":1e999}]}'])
 def test__record_that_cannot_be_read__fails_the_step_and_names_the_key(text: str) -> None:
     world, (a1, _, _) = start()
-    key = cluster_keys.build_step_key(CLUSTER, STEP)
+    key = cluster_keys.build_one_off_step_key(CLUSTER, STEP)
     world.store.transact(ChangeStore(number=0, operations=(Put(key=key, value=text),), conditions=()))
     world.spread()
     assert (change(world, a1, "", "v1")[0], world.step_runs) == (FAILED, [])
@@ -172,7 +172,9 @@ def test__record_that_cannot_be_read__fails_the_step_and_names_the_key(text: str
 def test__record__keeps_its_successes_through_many_failures_and_stays_small() -> None:
     runs: step_record.StepRuns = ()
     for number in range(250):
-        result = StepResult(token=1, outcome=SUCCEEDED if number < 120 else FAILED, error="x" * 900 * (number >= 120))
+        result = StepRunResult(
+            token=1, outcome=SUCCEEDED if number < 120 else FAILED, error="x" * 900 * (number >= 120)
+        )
         runs = step_record.end_run(step_record.begin_run(runs, f"{number:032}", "a1"), result)
     assert [run.number for run in runs if run.outcome is SUCCEEDED] == list(range(21, 121))
     text = step_record.format_runs(runs)

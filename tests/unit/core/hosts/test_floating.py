@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from quaestor_actors.core.agent.launch import compute_fingerprints
+from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.hosts.floating import (
-    apply_grant,
     build_reconfigured_event,
     find_last_applied_grant,
     list_placeable_agents,
-    parse_slots,
+    parse_floating_member_names,
+    with_granted_members,
 )
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Floating, Slot
 
@@ -25,26 +25,26 @@ SPEC = ClusterSpec(
 
 
 def test__nothing_granted__floating_agents_have_no_members() -> None:
-    cron, worker = apply_grant(SPEC, {}).agents
+    cron, worker = with_granted_members(SPEC, {}).agents
     assert (cron.members, worker.members) == ({}, {"Worker/1": 1})
     assert list_placeable_agents(SPEC) == (CRON,)
 
 
 def test__granted_members__have_tokens_and_other_members_have_none() -> None:
-    cron, worker = apply_grant(SPEC, {Slot("Cron", 2): 17, Slot("Worker", 1): 4, Slot("Gone", 1): 5}).agents
+    cron, worker = with_granted_members(SPEC, {Slot("Cron", 2): 17, Slot("Worker", 1): 4, Slot("Gone", 1): 5}).agents
     assert cron.members == {"Cron/2": 2}
     assert (cron.token(1), cron.token(2), worker.token(1)) == (None, 17, None)
 
 
 def test__granted_member_that_is_no_longer_configured__is_left_out() -> None:
-    cron, _ = apply_grant(SPEC, {Slot("Cron", 3): 1, Slot("Cron", 1): 2}).agents
+    cron, _ = with_granted_members(SPEC, {Slot("Cron", 3): 1, Slot("Cron", 1): 2}).agents
     assert cron.members == {"Cron/1": 1}
 
 
 def test__another_token__is_another_process() -> None:
-    first, second = (apply_grant(SPEC, {Slot("Cron", 1): token}).agents[0] for token in (1, 2))
-    assert compute_fingerprints(first).keys() == compute_fingerprints(second).keys() == {"Cron/1"}
-    assert compute_fingerprints(first) != compute_fingerprints(second)
+    first, second = (with_granted_members(SPEC, {Slot("Cron", 1): token}).agents[0] for token in (1, 2))
+    assert compute_launch_fingerprints(first).keys() == compute_launch_fingerprints(second).keys() == {"Cron/1"}
+    assert compute_launch_fingerprints(first) != compute_launch_fingerprints(second)
 
 
 def test__floating_members_that_come_and_go__have_reasons_of_their_own() -> None:
@@ -58,7 +58,10 @@ def test__floating_members_that_come_and_go__have_reasons_of_their_own() -> None
 
 
 def test__slots__are_those_of_the_given_agents() -> None:
-    assert parse_slots(["Cron/1", "A B/12", "Worker/1"], {"Cron", "A B"}) == {Slot("Cron", 1), Slot("A B", 12)}
+    assert parse_floating_member_names(["Cron/1", "A B/12", "Worker/1"], {"Cron", "A B"}) == {
+        Slot("Cron", 1),
+        Slot("A B", 12),
+    }
 
 
 def test__applied_grant__is_that_of_the_slowest_agent() -> None:

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from quaestor_actors.core.hosts import membership
 from quaestor_actors.core.hosts.membership import (
-    FAREWELL_CAPABILITY,
-    HOST_CAPABILITY,
-    REFUSAL_CAPABILITY,
-    ROOT_CAPABILITY,
+    CLEAN_SHUTDOWN_CAPABILITY,
+    CONNECTION_REFUSED_CAPABILITY,
+    HOST_NAME_CAPABILITY,
+    ROOT_ADDRESS_CAPABILITY,
     HostMembership,
     KnownHost,
 )
-from quaestor_actors.core.states import HostPresence
+from quaestor_actors.core.states import HostConnectionState
 
 A2 = "10.0.0.2:7071"
-SAYS = {HOST_CAPABILITY: "a2", ROOT_CAPABILITY: "root of a2"}
+SAYS = {HOST_NAME_CAPABILITY: "a2", ROOT_ADDRESS_CAPABILITY: "root of a2"}
 
 
 def three() -> HostMembership:
@@ -22,69 +22,69 @@ def three() -> HostMembership:
     return membership.create_membership(found, own="a1", now=5.0)
 
 
-def told(host: KnownHost | None) -> tuple[str, HostPresence, float, str] | None:
+def told(host: KnownHost | None) -> tuple[str, HostConnectionState, float, str] | None:
     return None if host is None else (host.name, host.state, host.since, host.reason)
 
 
 def test__begin__no_other_host_was_heard() -> None:
     hosts = three().hosts.values()
     assert [(host.name, host.state) for host in hosts] == [
-        ("a1", HostPresence.HERE),
-        ("a2", HostPresence.AWAITED),
-        ("a3", HostPresence.AWAITED),
+        ("a1", HostConnectionState.HERE),
+        ("a2", HostConnectionState.AWAITED),
+        ("a3", HostConnectionState.AWAITED),
     ]
     assert three().list_reachable_roots() == {}
 
 
 def test__heard__has_joined_and_can_be_asked() -> None:
-    after, news = membership.record_greeting(three(), A2, SAYS, 6.0)
-    assert told(news) == ("a2", HostPresence.JOINED, 6.0, "")
+    after, news = membership.record_host_online(three(), A2, SAYS, 6.0)
+    assert told(news) == ("a2", HostConnectionState.JOINED, 6.0, "")
     assert after.list_reachable_roots() == {"a2": "root of a2"}
 
 
 def test__heard_again__is_no_change_and_a_new_root_is_taken() -> None:
-    before, _ = membership.record_greeting(three(), A2, {HOST_CAPABILITY: "a2"}, 6.0)
+    before, _ = membership.record_host_online(three(), A2, {HOST_NAME_CAPABILITY: "a2"}, 6.0)
     assert before.list_reachable_roots() == {}
-    after, news = membership.record_greeting(before, A2, SAYS, 9.0)
+    after, news = membership.record_host_online(before, A2, SAYS, 9.0)
     assert news is None
     assert after.hosts["a2"].since == 6.0
     assert after.list_reachable_roots() == {"a2": "root of a2"}
-    after, _ = membership.record_greeting(after, A2, {**SAYS, ROOT_CAPABILITY: "the next root of a2"}, 9.5)
+    after, _ = membership.record_host_online(after, A2, {**SAYS, ROOT_ADDRESS_CAPABILITY: "the next root of a2"}, 9.5)
     assert after.list_reachable_roots() == {"a2": "the next root of a2"}
 
 
 def test__lost__cannot_be_asked_any_more() -> None:
-    before, _ = membership.record_greeting(three(), A2, SAYS, 6.0)
+    before, _ = membership.record_host_online(three(), A2, SAYS, 6.0)
     after, news = membership.record_host_loss(before, A2, SAYS, 8.0)
-    assert told(news) == ("a2", HostPresence.LOST, 8.0, "not heard any more")
+    assert told(news) == ("a2", HostConnectionState.LOST, 8.0, "not heard any more")
     assert after.list_reachable_roots() == {}
     assert membership.record_host_loss(after, A2, SAYS, 9.0) == (after, None)
-    back, news = membership.record_greeting(after, A2, SAYS, 10.0)
-    assert told(news) == ("a2", HostPresence.JOINED, 10.0, "")
+    back, news = membership.record_host_online(after, A2, SAYS, 10.0)
+    assert told(news) == ("a2", HostConnectionState.JOINED, 10.0, "")
     assert back.list_reachable_roots() == {"a2": "root of a2"}
 
 
 def test__left_in_order__is_the_reason() -> None:
-    before, _ = membership.record_greeting(three(), A2, SAYS, 6.0)
-    _, news = membership.record_host_loss(before, A2, {**SAYS, FAREWELL_CAPABILITY: True}, 8.0)
-    assert told(news) == ("a2", HostPresence.LOST, 8.0, "it has left")
+    before, _ = membership.record_host_online(three(), A2, SAYS, 6.0)
+    _, news = membership.record_host_loss(before, A2, {**SAYS, CLEAN_SHUTDOWN_CAPABILITY: True}, 8.0)
+    assert told(news) == ("a2", HostConnectionState.LOST, 8.0, "it has left")
 
 
 def test__host_that_refuses_this_one__is_reported_once_with_the_causes_until_it_ceases() -> None:
-    refusing, news = membership.record_host_loss(three(), A2, {REFUSAL_CAPABILITY: True}, 8.0)
+    refusing, news = membership.record_host_loss(three(), A2, {CONNECTION_REFUSED_CAPABILITY: True}, 8.0)
     assert news is not None
-    assert (news.state, "another cookie" in news.reason) == (HostPresence.AWAITED, True)
-    assert membership.record_host_loss(refusing, A2, {REFUSAL_CAPABILITY: True}, 8.5)[1] is None
-    assert membership.record_host_loss(refusing, A2, {REFUSAL_CAPABILITY: False}, 9.0)[0] == three()
+    assert (news.state, "another cookie" in news.reason) == (HostConnectionState.AWAITED, True)
+    assert membership.record_host_loss(refusing, A2, {CONNECTION_REFUSED_CAPABILITY: True}, 8.5)[1] is None
+    assert membership.record_host_loss(refusing, A2, {CONNECTION_REFUSED_CAPABILITY: False}, 9.0)[0] == three()
 
 
 def test__another_name__is_reported_with_the_cause() -> None:
-    _, news = membership.record_greeting(three(), A2, {HOST_CAPABILITY: "b7"}, 6.0)
+    _, news = membership.record_host_online(three(), A2, {HOST_NAME_CAPABILITY: "b7"}, 6.0)
     assert news is not None
     assert news.reason == "it calls itself b7: the configurations of the hosts differ"
 
 
 def test__strangers_and_this_host__are_no_change() -> None:
     for administrator in ("10.0.0.9:7071", "10.0.0.1:7071"):
-        assert membership.record_greeting(three(), administrator, SAYS, 6.0) == (three(), None)
+        assert membership.record_host_online(three(), administrator, SAYS, 6.0) == (three(), None)
         assert membership.record_host_loss(three(), administrator, SAYS, 6.0) == (three(), None)

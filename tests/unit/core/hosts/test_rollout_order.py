@@ -14,11 +14,11 @@ HOSTS = {"a1": True, "a2": True, "a3": False, "a10": True}
 @pytest.mark.parametrize(
     ("named", "found"),
     [
-        (["all"], HostRolloutPlan(order=("a2", "a1", "a10"), skipped_hosts=("a3",))),
-        (["*"], HostRolloutPlan(order=("a2", "a1", "a10"), skipped_hosts=("a3",))),
-        (["a10", "A1", "a10"], HostRolloutPlan(order=("a10", "a1"))),
-        (["a1", "a3"], HostRolloutPlan(order=("a1",), unreachable_hosts=("a3",))),
-        (["a1", "b7", ""], HostRolloutPlan(order=("a1",), unknown_hosts=("b7", ""))),
+        (["all"], HostRolloutPlan(ordered_hosts=("a2", "a1", "a10"), skipped_hosts=("a3",))),
+        (["*"], HostRolloutPlan(ordered_hosts=("a2", "a1", "a10"), skipped_hosts=("a3",))),
+        (["a10", "A1", "a10"], HostRolloutPlan(ordered_hosts=("a10", "a1"))),
+        (["a1", "a3"], HostRolloutPlan(ordered_hosts=("a1",), unreachable_hosts=("a3",))),
+        (["a1", "b7", ""], HostRolloutPlan(ordered_hosts=("a1",), unknown_hosts=("b7", ""))),
     ],
 )
 def test__operator_names_hosts__these_get_it_in_that_order__or_all_after_the_own_one(
@@ -28,7 +28,7 @@ def test__operator_names_hosts__these_get_it_in_that_order__or_all_after_the_own
 
 
 def test__host_is_called_all__the_name_means_that_host() -> None:
-    assert plan_host_rollout(["all"], {"a1": True, "all": True}, own="a1") == HostRolloutPlan(order=("all",))
+    assert plan_host_rollout(["all"], {"a1": True, "all": True}, own="a1") == HostRolloutPlan(ordered_hosts=("all",))
 
 
 @pytest.mark.parametrize("outcomes", list(product(["", "it exits"], repeat=3)))

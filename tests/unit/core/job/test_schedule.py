@@ -8,7 +8,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from quaestor_actors.core.job import coverage
-from quaestor_actors.core.job.schedule import find_next_time
+from quaestor_actors.core.job.schedule import find_next_scheduled_time
 
 BERLIN = ZoneInfo("Europe/Berlin")
 AUTUMN, SPRING = "2026-10-25", "2027-03-28"
@@ -18,7 +18,7 @@ def times(schedule, day, zone=BERLIN, *, hours=6):
     """Return the times of a schedule from the midnight of a day on."""
     at = datetime.fromisoformat(day).replace(tzinfo=zone).timestamp() - 1
     end, found = at + hours * 3600, []
-    while (at := find_next_time(schedule, at, zone)) < end:
+    while (at := find_next_scheduled_time(schedule, at, zone)) < end:
         found.append(datetime.fromtimestamp(at, zone).strftime("%H:%M%z")[:-2])
     return found
 
@@ -42,7 +42,7 @@ def test__ends_of_daylight_saving__run_no_time_of_day_twice_and_leave_none_out(s
 
 def test__start_within_the_repeated_hour__does_not_run_the_time_that_has_passed_once():
     second_pass = datetime(2026, 10, 25, 2, 10, tzinfo=BERLIN, fold=1).timestamp()
-    found = datetime.fromtimestamp(find_next_time("30 2 * * *", second_pass, BERLIN), BERLIN)
+    found = datetime.fromtimestamp(find_next_scheduled_time("30 2 * * *", second_pass, BERLIN), BERLIN)
     assert found.isoformat() == "2026-10-26T02:30:00+01:00"
 
 
@@ -52,7 +52,7 @@ def test__daily_job__runs_once_for_each_day_of_a_year(zone, hour, minute):
     zone = ZoneInfo(zone)
     at, found = datetime(2026, 1, 1, tzinfo=zone).timestamp() - 1, []
     for _ in range(365):
-        at = find_next_time(f"{minute} {hour} * * *", at, zone)
+        at = find_next_scheduled_time(f"{minute} {hour} * * *", at, zone)
         found.append(at)
     for day, at in enumerate(found):
         wanted = datetime(2026, 1, 1, hour, minute, tzinfo=UTC) + timedelta(days=day)
@@ -63,6 +63,6 @@ def test__daily_job__runs_once_for_each_day_of_a_year(zone, hour, minute):
 def test__leaps_of_the_clock__keep_a_few_periods():
     periods = ()
     for year in range(20):
-        periods = coverage.extend_coverage(periods, year * 3e7, first_open=(year - 1) * 3e7)
+        periods = coverage.extend_handled_periods(periods, year * 3e7, first_open=(year - 1) * 3e7)
     assert len(periods) == 8
-    assert coverage.find_covered_until(periods, 19 * 3e7 - 3600) == 19 * 3e7
+    assert coverage.find_end_of_handled_period(periods, 19 * 3e7 - 3600) == 19 * 3e7

@@ -7,7 +7,7 @@ from dataclasses import replace
 from support.agent_story import DEGRADED, DRAINED, DRAINING, RULES, SERVING, STARTING, STOPPED, STOPPING, Story
 
 from quaestor_actors.core.agent import group
-from quaestor_actors.core.agent.events import list_group_events
+from quaestor_actors.core.agent.events import list_state_change_events
 from quaestor_actors.core.agent.state import MembersReconfigured
 from quaestor_actors.core.member.state import (
     DeregisterMember,
@@ -50,7 +50,7 @@ def test__busy__begin_and_end_are_events() -> None:
     for health in (Health.BUSY, Health.BUSY, Health.SERVING, Health.SERVING):
         before = story.group
         story.health(health, after_s=7)
-        told += list_group_events(before, story.group, agent="W", at=story.now)
+        told += list_state_change_events(before, story.group, agent="W", at=story.now)
     assert [(event.before, event.after) for event in told] == [("serving", "serving")] * 2
     assert [event.reason.split(";")[0] for event in told] == ["busy: busy", "was busy for 14 s"]
 
@@ -81,7 +81,7 @@ def test__busy__no_longer_checked__serves() -> None:
 
 def test__busy__supervisor_is_replaced__the_time_goes_on() -> None:
     story = busy().time(BUSY_S - 1)
-    story.group, _ = group.resume_group(story.group, ["W/1"], story.now, story.rules, 0.5)
+    story.group, _ = group.resume_agent_state(story.group, ["W/1"], story.now, story.rules, 0.5)
     assert story.health(Health.BUSY).states == [SERVING]
     assert story.time(1).states == [STOPPING]
 
@@ -131,7 +131,9 @@ def test__starting__busy_for_too_long__is_a_failed_start() -> None:
 
 def test__found_busy__is_taken_over_when_it_answers() -> None:
     story = Story(KNOWING).exited()
-    story.fact(1, ForeignProcessFound(incarnation=2, process=None, port=5161, holder="somebody")).health(Health.BUSY)
+    story.fact(1, ForeignProcessFound(incarnation=2, process=None, port=5161, process_description="somebody")).health(
+        Health.BUSY
+    )
     assert story.states == [STARTING]
     assert story.health(Health.SERVING).states == [SERVING]
 

@@ -18,9 +18,9 @@ from quaestor_actors.core.agent.state import (
     AgentState,
     DeadlinesDue,
     Event,
-    GateOpened,
     MemberFactReported,
     MembersReconfigured,
+    MemberStartsAllowed,
     ReplaceAll,
     RestartMember,
     RestartRolling,
@@ -29,7 +29,6 @@ from quaestor_actors.core.agent.state import (
 )
 from quaestor_actors.core.member import lifecycle
 from quaestor_actors.core.member.state import (
-    BecameIdle,
     DeadlinePassed,
     DrainRequested,
     Fact,
@@ -38,6 +37,7 @@ from quaestor_actors.core.member.state import (
     HealthReported,
     MemberRules,
     MemoryMeasured,
+    ProcessBecameIdle,
     ProcessExited,
     ProcessSpawned,
     ReplaceRequested,
@@ -60,7 +60,7 @@ LATE = 1e9
 SOON = 1.0
 
 RULES = (
-    MemberRules(drain_s=3, failure_threshold=2, startup_retries=2, recycling_interval_s=50, recycling_bytes=1),
+    MemberRules(drain_s=3, failure_threshold=2, startup_retries=2, recycling_interval_s=50, recycling_memory_bytes=1),
     MemberRules(restart=RestartType.TEMPORARY),
     MemberRules(has_health_check=False, shutdown_deadline_s=0),
 )
@@ -88,11 +88,11 @@ def normal(member: SupervisedMember) -> SupervisedMember:
         check="",
         since=0.0,
         incarnation=min(member.incarnation, 1),
-        retired=0,
+        retired_incarnation=0,
         fingerprint="",
         port=1 if member.process else None,
         completed=False,
-        failures=min(member.failures, 1),
+        consecutive_failures=min(member.consecutive_failures, 1),
         failed_starts=min(member.failed_starts, 1),
         deadline=None if member.deadline is None else SOON,
         recycle_at=None,
@@ -114,11 +114,14 @@ def facts(incarnation: int) -> list[Fact]:
         StartAdmitted(fingerprint="f1"),
         RulesChanged(),
         ProcessSpawned(incarnation=incarnation, process=PROCESS, port=1),
-        *(ForeignProcessFound(incarnation=incarnation, process=each, port=1, holder="h") for each in (PROCESS, None)),
+        *(
+            ForeignProcessFound(incarnation=incarnation, process=each, port=1, process_description="h")
+            for each in (PROCESS, None)
+        ),
         SpawnFailed(incarnation=incarnation, reason="r"),
         *(ProcessExited(incarnation=incarnation, reason="r", is_normal=each) for each in (False, True)),
         *(HealthReported(incarnation=incarnation, health=health, detail="d") for health in Health),
-        BecameIdle(incarnation=incarnation, detail="d"),
+        ProcessBecameIdle(incarnation=incarnation, detail="d"),
         MemoryMeasured(incarnation=incarnation, resident_bytes=2),
         DeadlinePassed(),
     ]
@@ -168,8 +171,8 @@ FRAGILE = MemberRules(
 
 def events(state: AgentState) -> list[Event]:
     told: list[Event] = [
-        *(StartAll(is_gate_open=gate, is_fresh_launch=fresh) for gate, fresh in product((False, True), repeat=2)),
-        GateOpened(),
+        *(StartAll(can_start_members=gate, is_fresh_launch=fresh) for gate, fresh in product((False, True), repeat=2)),
+        MemberStartsAllowed(),
         StopAll(reason="r"),
         ReplaceAll(reason="r"),
         *(
@@ -196,7 +199,7 @@ def group_key(state: AgentState) -> tuple[object, ...]:
     members = tuple((name, normal(member)) for name, member in state.members.items())
     return (
         state.phase,
-        state.is_gate_open,
+        state.can_start_members,
         bool(state.restart_times),
         state.held_members,
         tuple(state.configured_fingerprints.items()),
@@ -210,7 +213,7 @@ def group_edges() -> Edges:
     while queue and len(edges) < len(AgentPhase) ** 2:
         state = queue.popleft()
         for event in events(state):
-            after, _ = group.decide_group(state, [event], 0.0, FRAGILE, 0.5)
+            after, _ = group.apply_agent_events(state, [event], 0.0, FRAGILE, 0.5)
             edges.add((state.phase.value, after.phase.value))
             if group_key(after) not in seen:
                 seen.add(group_key(after))

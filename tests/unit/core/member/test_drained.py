@@ -14,11 +14,11 @@ from quaestor_actors.core.agent.state import (
     StartAll,
 )
 from quaestor_actors.core.member.state import (
-    BecameIdle,
     DeregisterMember,
     DrainRequested,
     ForeignProcessFound,
     Health,
+    ProcessBecameIdle,
     RegisterMember,
     StartProbe,
     StartRequested,
@@ -62,7 +62,7 @@ def test__drain__idle__says_so_and_goes_on() -> None:
 
 
 def test__drain__idle_of_an_older_incarnation__says_nothing() -> None:
-    assert drained().fact(1, BecameIdle(incarnation=0, detail="late")).member().idle_watched
+    assert drained().fact(1, ProcessBecameIdle(incarnation=0, detail="late")).member().idle_watched
 
 
 def test__put_back__is_registered_again() -> None:
@@ -130,7 +130,7 @@ def test__drained__agent_starts_afresh__stays_drained() -> None:
 def test__drained__next_start_of_the_cluster__serves() -> None:
     story = drained()
     assert story.feed(StartAll(is_fresh_launch=True)).states == [MemberState.DRAINED], "its launcher was killed"
-    story.group = group.release_group(story.group)
+    story.group = group.mark_agent_unsupervised(story.group)
     assert story.feed(StartAll(is_fresh_launch=True)).states == [SERVING]
     assert drained().feed(StartAll(is_fresh_launch=False)).states == [OUT]
 
@@ -148,13 +148,15 @@ def test__drained__is_not_missed_when_another_one_is_replaced() -> None:
 
 def test__drained__foreign_process__is_let_be() -> None:
     story = Story().exited()
-    story.fact(1, ForeignProcessFound(incarnation=2, process=None, port=5161, holder="somebody")).health(Health.SERVING)
+    story.fact(1, ForeignProcessFound(incarnation=2, process=None, port=5161, process_description="somebody")).health(
+        Health.SERVING
+    )
     assert (story.fact(1, BY_HAND).states, story.kinds) == ([OUT], [DeregisterMember, WatchIdle])
 
 
 def test__drained__supervisor_is_replaced__is_withdrawn_again_and_watched() -> None:
     story = drained().idle()
-    resumed, effects = group.resume_group(story.group, ["W/1"], story.now, RULES, 0.5)
+    resumed, effects = group.resume_agent_state(story.group, ["W/1"], story.now, RULES, 0.5)
     assert resumed.members["W/1"].idle_watched
     assert [type(effect) for effect in effects] == [DeregisterMember, StartProbe, WatchIdle]
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from quaestor_actors.core.member import lifecycle
-from quaestor_actors.core.member.lifecycle import KILL_RETRY_S
+from quaestor_actors.core.member.lifecycle import KILL_RETRY_DELAY_S
 from quaestor_actors.core.member.state import (
     AgentNotice,
     DeadlinePassed,
@@ -85,7 +85,9 @@ class Story:
     def found(self, process: ProcessId | None = None) -> Story:
         self.started()
         return self.feed(
-            ForeignProcessFound(incarnation=self.member.incarnation, process=process, port=5161, holder=HOLDER)
+            ForeignProcessFound(
+                incarnation=self.member.incarnation, process=process, port=5161, process_description=HOLDER
+            )
         )
 
     def health(self, health: Health, *, after_s: float = 0.0) -> Story:
@@ -114,9 +116,9 @@ class Story:
 
 
 def test__start__stopped__becomes_pending() -> None:
-    member = SupervisedMember(member_id=NAME, state=MemberState.STOPPED, wanted=False)
+    member = SupervisedMember(member_id=NAME, state=MemberState.STOPPED, should_run=False)
     pending, effects = lifecycle.decide_member(member, StartRequested(reason="by hand"), 1.0, RULES, 0.5)
-    assert (pending.state, pending.reason, pending.wanted, effects) == (MemberState.PENDING, "by hand", True, ())
+    assert (pending.state, pending.reason, pending.should_run, effects) == (MemberState.PENDING, "by hand", True, ())
 
 
 def test__admitted__pending__spawns_with_a_deadline() -> None:
@@ -134,7 +136,7 @@ def test__admitted__not_pending__changes_nothing(state: MemberState) -> None:
 
 
 def test__admitted__pending_and_not_wanted__changes_nothing() -> None:
-    member = SupervisedMember(member_id=NAME, wanted=False)
+    member = SupervisedMember(member_id=NAME, should_run=False)
     assert lifecycle.decide_member(member, StartAdmitted(), 1.0, RULES, 0.5) == (member, ())
 
 
@@ -256,7 +258,7 @@ def test__stop__serving__asks_politely_then_kills_at_the_deadline_and_again() ->
     story = Story().serving().feed(StopRequested())
     assert story.kinds == [DeregisterMember, StopProbe, TerminateProcess]
     assert story.time(45).kinds == [KillProcess]
-    assert story.time(KILL_RETRY_S).kinds == [KillProcess]
+    assert story.time(KILL_RETRY_DELAY_S).kinds == [KillProcess]
     assert story.exited().state is MemberState.STOPPED
     assert story.member.reason == "stop requested; killed by SIGKILL"
 
@@ -288,7 +290,7 @@ def test__stop__overtakes_a_failing_spawn__member_is_stopped_and_says_why() -> N
 
 def test__start__while_stopping__member_comes_back_after_its_end() -> None:
     story = Story().serving().feed(StopRequested()).started().exited()
-    assert (story.state, story.member.failures) == (MemberState.STARTING, 0)
+    assert (story.state, story.member.consecutive_failures) == (MemberState.STARTING, 0)
 
 
 def test__start__while_stopping__the_new_process_has_the_newer_reason() -> None:
@@ -344,7 +346,7 @@ def test__replace__serving__ends_in_order_and_starts_without_a_failure() -> None
     story = Story().serving().feed(ReplaceRequested(reason="its configuration changed"))
     assert story.kinds == [DeregisterMember, StopProbe, TerminateProcess]
     story.exited()
-    assert (story.state, story.member.failures) == (MemberState.STARTING, 0)
+    assert (story.state, story.member.consecutive_failures) == (MemberState.STARTING, 0)
     assert story.member.reason == "its configuration changed"
 
 
@@ -360,7 +362,7 @@ def test__replace__without_a_process__changes_nothing(ended: MemberState) -> Non
 def test__found__starting__is_checked_before_it_is_used() -> None:
     story = Story().found()
     assert (story.state, story.kinds) == (MemberState.STARTING, [StartProbe])
-    assert story.member.foreign
+    assert story.member.has_foreign_process
 
 
 def test__found__serves__is_taken_over() -> None:
@@ -404,7 +406,7 @@ def test__foreign__whatever_ends_it__is_never_signalled(process: ProcessId | Non
     story = Story(replace(RULES, drain_s=10)).found(process).health(Health.SERVING).feed(fact)
     assert not {TerminateProcess, KillProcess} & set(story.kinds)
     assert story.kinds[:2] == [DeregisterMember, StopProbe]
-    assert not story.member.foreign
+    assert not story.member.has_foreign_process
 
 
 def test__foreign__stopped__its_process_goes_on_and_the_reason_says_so() -> None:
@@ -420,5 +422,5 @@ def test__foreign__its_process_ends__a_new_process_is_started() -> None:
 
 def test__foreign__while_stopping__is_let_go() -> None:
     story = Story().started().feed(StopRequested())
-    story.feed(ForeignProcessFound(incarnation=1, process=FOREIGN, port=5161, holder=HOLDER))
+    story.feed(ForeignProcessFound(incarnation=1, process=FOREIGN, port=5161, process_description=HOLDER))
     assert (story.state, story.member.process) == (MemberState.STOPPED, None)

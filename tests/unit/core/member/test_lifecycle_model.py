@@ -11,7 +11,6 @@ from quaestor_actors.core.member import lifecycle
 from quaestor_actors.core.member.state import (
     LIVE_STATES,
     AgentNotice,
-    BecameIdle,
     DeadlinePassed,
     DeregisterMember,
     Effect,
@@ -19,6 +18,7 @@ from quaestor_actors.core.member.state import (
     Health,
     HealthReported,
     MemberRules,
+    ProcessBecameIdle,
     ProcessExited,
     ProcessSpawned,
     RegisterMember,
@@ -76,7 +76,7 @@ class MemberMachine(RuleBasedStateMachine):
 
     @rule()
     def idle(self) -> None:
-        self.feed(BecameIdle(incarnation=self.member.incarnation, detail="no request"))
+        self.feed(ProcessBecameIdle(incarnation=self.member.incarnation, detail="no request"))
 
     @rule()
     def start(self) -> None:

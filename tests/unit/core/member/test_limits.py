@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from quaestor_actors.core.diagnosis.limit_rights import CgroupRights, find_descendants, find_limit_obstacle
+from quaestor_actors.core.diagnosis.limit_rights import CgroupRights, find_cgroup_limit_problem, find_descendants
 from quaestor_actors.core.diagnosis.remedies import suggest_remedy
 from quaestor_actors.core.member.limits import (
     CgroupController,
@@ -89,7 +89,7 @@ def test__other_end__such_as_a_kill_by_a_full_machine__is_not_blamed_on_the_limi
     ],
 )
 def test__missing_right__is_named_with_what_to_grant(facts: dict[str, Any], cause: str, grant: str) -> None:
-    found = find_limit_obstacle(replace(SERVICE, **facts), CgroupController.CPU)
+    found = find_cgroup_limit_problem(replace(SERVICE, **facts), CgroupController.CPU)
     assert found is not None
     assert cause in found.cause
     assert grant in found.remedy
@@ -97,7 +97,7 @@ def test__missing_right__is_named_with_what_to_grant(facts: dict[str, Any], caus
 
 def test__one_missing_controller__does_not_prevent_the_other_limit() -> None:
     rights = replace(SERVICE, v1_controllers=frozenset({"cpu"}), available_controllers=frozenset({"memory"}))
-    assert find_limit_obstacle(rights, CgroupController.MEMORY) is None
+    assert find_cgroup_limit_problem(rights, CgroupController.MEMORY) is None
 
 
 def test__processes_of_the_cluster__do_not_include_its_shell_or_that_shells_other_children() -> None:

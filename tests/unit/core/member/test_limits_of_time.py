@@ -16,8 +16,8 @@ RULES = MemberRules(backoff=Backoff(initial_s=0.5, jitter=0.0, stable_s=30.0))
 
 def test__restart__counts_until_the_period_is_over() -> None:
     intensity = Intensity(limit=1, period_s=60.0)
-    assert intensity.filter_recent((100.0,), 159.9) == (100.0,)
-    assert intensity.filter_recent((100.0,), 160.0) == ()
+    assert intensity.filter_recent_restarts((100.0,), 159.9) == (100.0,)
+    assert intensity.filter_recent_restarts((100.0,), 160.0) == ()
 
 
 def test__member_that_served_for_the_stable_time_and_then_fell_ill__fails_for_the_first_time() -> None:
@@ -26,7 +26,7 @@ def test__member_that_served_for_the_stable_time_and_then_fell_ill__fails_for_th
         state=MemberState.SERVING,
         since=0.0,
         incarnation=4,
-        failures=3,
+        consecutive_failures=3,
         process=ProcessId(pid=10, start_ticks=1),
         port=5161,
         deadline=30.0,
@@ -34,10 +34,10 @@ def test__member_that_served_for_the_stable_time_and_then_fell_ill__fails_for_th
     state = AgentState(
         members=MappingProxyType({"W/1": serving}), configured_fingerprints=MappingProxyType({"W/1": ""})
     )
-    state, _ = group.decide_group(state, [DeadlinesDue()], 30.0, RULES, 0.5)
+    state, _ = group.apply_agent_events(state, [DeadlinesDue()], 30.0, RULES, 0.5)
     lost = HealthReported(incarnation=4, health=Health.UNREACHABLE, detail="no connection")
-    state, _ = group.decide_group(state, [MemberFactReported(member_id="W/1", fact=lost)], 31.0, RULES, 0.5)
+    state, _ = group.apply_agent_events(state, [MemberFactReported(member_id="W/1", fact=lost)], 31.0, RULES, 0.5)
     assert state.members["W/1"].state is MemberState.DEGRADED
     ended = ProcessExited(incarnation=4, reason="killed by SIGKILL")
-    state, _ = group.decide_group(state, [MemberFactReported(member_id="W/1", fact=ended)], 31.1, RULES, 0.5)
-    assert state.members["W/1"].failures == 1
+    state, _ = group.apply_agent_events(state, [MemberFactReported(member_id="W/1", fact=ended)], 31.1, RULES, 0.5)
+    assert state.members["W/1"].consecutive_failures == 1

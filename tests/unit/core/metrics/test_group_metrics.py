@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from quaestor_actors.core.metrics.exposition import render_metrics
-from quaestor_actors.core.metrics.groups import build_group_families
+from quaestor_actors.core.metrics.groups import build_group_metric_families
 
 
 def peer(identifier: str, role: str, *, is_here: bool = True) -> dict[str, Any]:
@@ -18,7 +18,7 @@ def store(*peers: dict[str, Any], group: str = "shop", changes: int = 1, **field
 
 
 def lines(*stores: dict[str, Any]) -> set[str]:
-    text = render_metrics(build_group_families({"stores": list(stores)}))
+    text = render_metrics(build_group_metric_families({"stores": list(stores)}))
     return {line.removeprefix("quaestor_peer_") for line in text.splitlines() if not line.startswith("#")}
 
 

@@ -9,21 +9,21 @@ from unit.core.simulated_store import SimStore
 
 from quaestor_actors.core.peers import keys, session
 from quaestor_actors.core.peers.peer import PeerRecord
-from quaestor_actors.core.peers.session_state import Event, JoinRequested, PeerProcessEnded, Request, SessionRules
+from quaestor_actors.core.peers.session_state import Event, JoinRequested, PeerProcessEnded, Request, SessionSettings
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.store import Deleted, KeyValue, WatchBatch
 from quaestor_actors.core.store_requests import (
     ChangeStore,
-    CheckKeys,
     ClockAdvanced,
     GrantLease,
     KeepLeaseAlive,
     KeyChangesReceived,
-    KeysChecked,
     KeysListed,
-    LeaseHeld,
+    KeysListedForCheck,
+    LeaseConfirmed,
     ListAllKeys,
-    StoreChanged,
+    ListKeysForCheck,
+    TransactionFinished,
     WatchKeys,
 )
 
@@ -39,7 +39,7 @@ class ManyPeers:
     """The daemon. Each event is followed by all that etcd answers to it."""
 
     def __init__(self) -> None:
-        self.rules = SessionRules(boot="b", ttl_s=5.0)
+        self.rules = SessionSettings(boot="b", ttl_s=5.0)
         self.store = LeanStore()
         self.now, self.watch = 0.0, 0
         self.told: Counter[str] = Counter()
@@ -66,17 +66,17 @@ class ManyPeers:
     def _answers(self, request: Request) -> list[Event]:
         match request:
             case GrantLease(ttl_s=ttl_s):
-                return [LeaseHeld(lease=self.store.grant(), ttl_s=ttl_s)]
+                return [LeaseConfirmed(lease=self.store.grant(), ttl_s=ttl_s)]
             case KeepLeaseAlive(lease=lease):
-                return [LeaseHeld(lease=lease, ttl_s=self.rules.ttl_s)]
+                return [LeaseConfirmed(lease=lease, ttl_s=self.rules.ttl_s)]
             case ListAllKeys(number=number):
                 return [KeysListed(number=number, listing=self.store.listing(keys.PREFIX))]
-            case CheckKeys(number=number):
-                return [KeysChecked(number=number, listing=self.store.listing(keys.PREFIX))]
+            case ListKeysForCheck(number=number):
+                return [KeysListedForCheck(number=number, listing=self.store.listing(keys.PREFIX))]
             case WatchKeys(number=number):
                 self.watch = number
                 return [KeyChangesReceived(number=number, batch=WatchBatch(revision=self.store.revision))]
             case ChangeStore(number=number):
                 assert self.store.transact(request)
-                changed = StoreChanged(number=number, has_succeeded=True, revision=self.store.revision)
+                changed = TransactionFinished(number=number, has_succeeded=True, revision=self.store.revision)
                 return [changed, KeyChangesReceived(number=self.watch, batch=self.store.history[-1])]

@@ -29,7 +29,7 @@ from quaestor_actors.core.peers.session_state import (
     PeerProcessEnded,
     PeerUpdated,
     Request,
-    SessionRules,
+    SessionSettings,
     StopLeading,
     StoppedLeading,
     WatchProcess,
@@ -37,21 +37,21 @@ from quaestor_actors.core.peers.session_state import (
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.store import WatchBatch
 from quaestor_actors.core.store_requests import (
-    ChangeFailed,
     ChangeStore,
-    CheckKeys,
     ClockAdvanced,
-    FollowingFailed,
     GrantLease,
     KeepLeaseAlive,
     KeyChangesReceived,
-    KeysChecked,
     KeysListed,
-    LeaseFailed,
+    KeysListedForCheck,
+    LeaseConfirmed,
     LeaseGone,
-    LeaseHeld,
+    LeaseRequestFailed,
     ListAllKeys,
-    StoreChanged,
+    ListKeysForCheck,
+    ListOrWatchFailed,
+    TransactionFailed,
+    TransactionFinished,
     WatchKeys,
 )
 
@@ -139,7 +139,7 @@ class Process:
         self.until = 0.0
         self.stopped = 0
         """The last term whose work has ended."""
-        self.timeline.after(host.rules.refresh_s, self._send_alive)
+        self.timeline.after(host.rules.refresh_interval_s, self._send_alive)
 
     def __repr__(self) -> str:
         return f"{self.identifier}@{self.host.name} with token {self.token} until {self.until}"
@@ -247,7 +247,7 @@ class Process:
     def _send_alive(self) -> None:
         if self.has_joined:
             self.send(HeartbeatReceived(number=self.connection))
-        self.timeline.after(self.host.rules.refresh_s / self.host.rate, self._send_alive)
+        self.timeline.after(self.host.rules.refresh_interval_s / self.host.rate, self._send_alive)
 
 
 class Host:
@@ -272,7 +272,7 @@ class Host:
     def _boot(self) -> None:
         self.boots += 1
         self.began_at, self.uptime_s = self.world.now, self.world.random.uniform(1, 1000)
-        self.rules = SessionRules(boot=f"{self.name}-{self.boots}", ttl_s=self.world.ttl_s)
+        self.rules = SessionSettings(boot=f"{self.name}-{self.boots}", ttl_s=self.world.ttl_s)
         self._start_daemon()
 
     def clock(self) -> float:
@@ -321,7 +321,7 @@ class Host:
     def break_watch(self) -> None:
         """Lose the connection to etcd, which the daemon notices some time later."""
         if self.tail is not None:
-            failed = FollowingFailed(number=self.tail.number, reason="broken")
+            failed = ListOrWatchFailed(number=self.tail.number, reason="broken")
             self.tail = None
             self.daemon.after(self.world.random.uniform(0, RPC_S), partial(self.on, failed))
 
@@ -351,18 +351,21 @@ class Host:
         store = self.world.store
         match effect:
             case GrantLease(ttl_s=ttl_s):
-                self._ask(lambda: LeaseHeld(lease=store.grant(ttl_s), ttl_s=ttl_s), LeaseFailed(reason="no answer"))
+                self._ask(
+                    lambda: LeaseConfirmed(lease=store.grant(ttl_s), ttl_s=ttl_s),
+                    LeaseRequestFailed(reason="no answer"),
+                )
             case KeepLeaseAlive(lease=lease):
-                self._ask(partial(self._keep_alive, lease), LeaseFailed(reason="no answer"))
-            case ListAllKeys(number=number) | CheckKeys(number=number):
+                self._ask(partial(self._keep_alive, lease), LeaseRequestFailed(reason="no answer"))
+            case ListAllKeys(number=number) | ListKeysForCheck(number=number):
                 self.tail = None if isinstance(effect, ListAllKeys) else self.tail
-                answer = KeysListed if isinstance(effect, ListAllKeys) else KeysChecked
-                self._ask(partial(self._list, answer, number), FollowingFailed(number=number, reason="no answer"))
+                answer = KeysListed if isinstance(effect, ListAllKeys) else KeysListedForCheck
+                self._ask(partial(self._list, answer, number), ListOrWatchFailed(number=number, reason="no answer"))
             case WatchKeys(number=number):
                 self.tail = None
-                self._ask(partial(self._watch, effect), FollowingFailed(number=number, reason="no answer"))
+                self._ask(partial(self._watch, effect), ListOrWatchFailed(number=number, reason="no answer"))
             case ChangeStore(number=number):
-                self._ask(partial(self._transact, effect), ChangeFailed(number=number, reason="no answer"))
+                self._ask(partial(self._transact, effect), TransactionFailed(number=number, reason="no answer"))
             case WatchProcess(number=number, process=process):
                 self.watched.setdefault(process, []).append(number)
                 if not any(each.id == process and each.is_alive for each in self.world.processes):
@@ -377,7 +380,7 @@ class Host:
 
     def _ask(self, do: Callable[[], Event], failed: Event) -> None:
         """Send a request. The world's fate decides whether it takes effect, and whether it is answered."""
-        world, number, limit_s = self.world, next(self.world.numbers), self.rules.refresh_s
+        world, number, limit_s = self.world, next(self.world.numbers), self.rules.refresh_interval_s
         there_s, back_s = world.fate(self, limit_s)
         boots, era = self.boots, world.era
 
@@ -410,21 +413,21 @@ class Host:
             # https://github.com/etcd-io/etcd/issues/14758
             self.world.confirmed_late += 1
             is_held = True
-        return LeaseHeld(lease=lease, ttl_s=self.rules.ttl_s) if is_held else LeaseGone(lease=lease)
+        return LeaseConfirmed(lease=lease, ttl_s=self.rules.ttl_s) if is_held else LeaseGone(lease=lease)
 
-    def _list(self, answer: type[KeysListed | KeysChecked], number: int) -> Event:
+    def _list(self, answer: type[KeysListed | KeysListedForCheck], number: int) -> Event:
         return answer(number=number, listing=self.world.store.listing(keys.PREFIX))
 
     def _watch(self, watch: WatchKeys) -> Event:
         if watch.from_revision < self.world.store.oldest:
-            return FollowingFailed(number=watch.number, reason="compacted")
+            return ListOrWatchFailed(number=watch.number, reason="compacted")
         return KeyChangesReceived(number=watch.number, batch=WatchBatch(revision=self.world.store.revision))
 
     def _transact(self, change: ChangeStore) -> Event:
         succeeded = self.world.store.transact(change)
         if succeeded is None:
-            return ChangeFailed(number=change.number, reason="the lease is gone")
-        return StoreChanged(number=change.number, has_succeeded=succeeded, revision=self.world.store.revision)
+            return TransactionFailed(number=change.number, reason="the lease is gone")
+        return TransactionFinished(number=change.number, has_succeeded=succeeded, revision=self.world.store.revision)
 
     def hear(self, batch: WatchBatch) -> None:
         """Let the watch deliver a batch, after its earlier ones."""
@@ -441,5 +444,5 @@ class Host:
 
     def hand_over(self, to: str) -> None:
         """Have an operator ask the leader to hand over."""
-        asked = HandOverRequested(number=0, group=GROUP, to=to, by="an operator")
+        asked = HandOverRequested(number=0, group=GROUP, to=to, requester="an operator")
         self.daemon.soon(partial(self.on, asked))

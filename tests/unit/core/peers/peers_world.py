@@ -221,7 +221,7 @@ class World:
         registered = {
             parsed.name: decode_peer(parsed.name, each.value)
             for parsed, each in records.items()
-            if parsed is not None and parsed.part is keys.GroupKeyKind.MEMBERS
+            if parsed is not None and parsed.kind is keys.GroupKeyKind.MEMBERS
         }
         present = {name: (each.process, each.standby) for name, each in registered.items()}
         assert present == {each.identifier: (each.id, each.standby) for each in members}

@@ -17,23 +17,23 @@ from quaestor_actors.core.peers.session_state import (
     JoinRequested,
     PeersSession,
     Request,
-    SessionRules,
+    SessionSettings,
 )
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.store import Delete, Listing, Put
 from quaestor_actors.core.store_requests import (
-    ChangeFailed,
     ChangeStore,
     ClockAdvanced,
-    FollowingFailed,
     GrantLease,
     KeysListed,
-    LeaseFailed,
-    LeaseHeld,
+    LeaseConfirmed,
+    LeaseRequestFailed,
     ListAllKeys,
+    ListOrWatchFailed,
+    TransactionFailed,
 )
 
-RULES = SessionRules(boot="b")
+RULES = SessionSettings(boot="b")
 DENIED = "etcd refuses the user: permission denied"
 
 
@@ -47,7 +47,7 @@ def joining(number: int) -> JoinRequested:
 def begin() -> tuple[PeersSession, list[Effect]]:
     """Return a session with a member that waits for the lease."""
     state, _ = session.decide(session.create_session(now=0.0), joining(1), 0.0, RULES)
-    return session.decide(state, LeaseHeld(lease=7, ttl_s=5.0), 0.0, RULES)
+    return session.decide(state, LeaseConfirmed(lease=7, ttl_s=5.0), 0.0, RULES)
 
 
 def refusals(effects: list[Effect]) -> list[Effect]:
@@ -60,7 +60,7 @@ REFUSED = [JoinRefused(number=1, kind="etcd", reason=DENIED)]
 def test__user_that_etcd_refuses__cannot_join() -> None:
     state, effects = session.decide(session.create_session(now=0.0), joining(1), 0.0, RULES)
     assert any(isinstance(effect, GrantLease) for effect in effects)
-    state, effects = session.decide(state, LeaseFailed(reason=DENIED, is_refused=True), 0.1, RULES)
+    state, effects = session.decide(state, LeaseRequestFailed(reason=DENIED, is_refused=True), 0.1, RULES)
     assert refusals(effects) == REFUSED
     assert session.compute_next_deadline(state, RULES) == pytest.approx(5.0)
 
@@ -68,7 +68,7 @@ def test__user_that_etcd_refuses__cannot_join() -> None:
 def test__user_that_may_not_read__cannot_join() -> None:
     state, effects = begin()
     number = next(effect.number for effect in effects if isinstance(effect, ListAllKeys))
-    failed = FollowingFailed(number=number, reason=DENIED, is_refused=True)
+    failed = ListOrWatchFailed(number=number, reason=DENIED, is_refused=True)
     assert refusals(session.decide(state, failed, 0.1, RULES)[1]) == REFUSED
 
 
@@ -78,7 +78,7 @@ def test__user_that_may_not_write__cannot_join() -> None:
     listed = KeysListed(number=number, listing=Listing(revision=1, entries=()))
     state, effects = session.decide(state, listed, 0.1, RULES)
     change = next(effect.number for effect in effects if isinstance(effect, ChangeStore))
-    failed = ChangeFailed(number=change, reason=DENIED, is_refused=True)
+    failed = TransactionFailed(number=change, reason=DENIED, is_refused=True)
     assert refusals(session.decide(state, failed, 0.2, RULES)[1]) == REFUSED
 
 
@@ -112,7 +112,7 @@ class FullPeers(ManyPeers):
 
     def _answers(self, request: Request) -> list[Event]:
         if isinstance(request, ChangeStore) and any(isinstance(each, self.refused) for each in request.operations):
-            return [ChangeFailed(number=request.number, reason=f"a:1 {DATABASE_FULL_MESSAGE}: delete data")]
+            return [TransactionFailed(number=request.number, reason=f"a:1 {DATABASE_FULL_MESSAGE}: delete data")]
         return super()._answers(request)
 
 
@@ -141,11 +141,11 @@ def test__full_etcd_keeps_an_ended_member__its_successor_waits_and_joins_later()
     assert (daemon.told["JoinRefused"], daemon.told["JoinAccepted"]) == (0, 2)
 
 
-def failure_of(request: Request, *, refused: bool) -> ChangeFailed | FollowingFailed | LeaseFailed:
+def failure_of(request: Request, *, refused: bool) -> TransactionFailed | ListOrWatchFailed | LeaseRequestFailed:
     match request:
         case ChangeStore(number=number):
-            return ChangeFailed(number=number, reason=DENIED, is_refused=refused)
+            return TransactionFailed(number=number, reason=DENIED, is_refused=refused)
         case ListAllKeys(number=number):
-            return FollowingFailed(number=number, reason=DENIED, is_refused=refused)
+            return ListOrWatchFailed(number=number, reason=DENIED, is_refused=refused)
         case _:
-            return LeaseFailed(reason=DENIED, is_refused=refused)
+            return LeaseRequestFailed(reason=DENIED, is_refused=refused)

@@ -38,7 +38,7 @@ peers = st.builds(
     port=st.integers(0, 65_535),
     metadata=metadata,
     standby=st.booleans(),
-    votes=st.booleans(),
+    is_in_election=st.booleans(),
     machine=st.text(max_size=5),
     boot=st.text(max_size=5),
     process=st.builds(ProcessId, pid=st.integers(0, 2**22), start_ticks=st.integers(0, 2**40)),
@@ -157,7 +157,11 @@ def test__group__says_why_a_member_left_and_why_the_leader_changed() -> None:
     group = apply_group_events(GroupState(), [*joined("a", 3), *joined("b", 5)])[0]
     group, change = apply_group_events(group, left("a", 6, "its process has ended (pid 1)"))
     assert [(peer.identifier, why) for peer, why in change.departed_peers] == [("a", "its process has ended (pid 1)")]
-    assert (group.token, group.leader_change_reason, group.leader_changes) == (5, "a: its process has ended (pid 1)", 2)
+    assert (group.token, group.leader_change_reason, group.leader_change_count) == (
+        5,
+        "a: its process has ended (pid 1)",
+        2,
+    )
 
 
 def test__group__takes_a_member_without_a_reason_for_lost() -> None:
@@ -168,7 +172,7 @@ def test__group__takes_a_member_without_a_reason_for_lost() -> None:
 
 def test__group__that_was_there_before_has_no_new_leader_for_the_daemon() -> None:
     group, change = apply_group_events(GroupState(), joined("a", 3), is_initial_snapshot=True)
-    assert (group.token, group.leader_changes, group.leader_change_reason, change.leader_change_reason) == (
+    assert (group.token, group.leader_change_count, group.leader_change_reason, change.leader_change_reason) == (
         3,
         0,
         "",

@@ -8,38 +8,38 @@ from typing import TypeVar, assert_never
 
 from unit.core.simulated_store import NEVER_S, SimStore
 
-from quaestor_actors.core.follower import FIRST_RETRY_S, REFUSED_RETRY_S
+from quaestor_actors.core.follower import MIN_ETCD_RETRY_DELAY_S, RETRY_DELAY_AFTER_REFUSAL_S
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.registry import registrar
 from quaestor_actors.core.registry.location_key import build_location_key
-from quaestor_actors.core.registry.registrar import MIN_REWRITE_INTERVAL_S, notify_followers
+from quaestor_actors.core.registry.registrar import MIN_KEY_REWRITE_INTERVAL_S, notify_subscribers
 from quaestor_actors.core.registry.registrar_state import (
     Effect,
     Event,
     LogWarning,
-    NotifyFollowers,
+    NotifySubscribers,
     OwnRegistrationsChanged,
     OwnRegistrationsComplete,
-    RegistrarRules,
+    RegistrarSettings,
 )
 from quaestor_actors.core.store import MAX_OPERATIONS, NO_LEASE, WatchBatch
 from quaestor_actors.core.store_requests import (
-    CheckKeys,
     ClockAdvanced,
-    FollowingFailed,
     GrantLease,
     KeepLeaseAlive,
     KeyChangesReceived,
-    KeysChecked,
     KeysListed,
-    LeaseFailed,
+    KeysListedForCheck,
+    KeyWriteFailed,
+    KeyWriteSucceeded,
+    LeaseConfirmed,
     LeaseGone,
-    LeaseHeld,
+    LeaseRequestFailed,
     ListAllKeys,
+    ListKeysForCheck,
+    ListOrWatchFailed,
     RevokeLease,
     WatchKeys,
-    WriteDone,
-    WriteFailed,
     WriteKeys,
 )
 
@@ -49,7 +49,7 @@ KINDS = {
     KeepLeaseAlive: LEASE,
     ListAllKeys: FOLLOW,
     WatchKeys: FOLLOW,
-    CheckKeys: CHECK,
+    ListKeysForCheck: CHECK,
     WriteKeys: WRITE,
 }
 
@@ -69,7 +69,7 @@ def key_at(port: int) -> str:
 class Pending:
     """A request under way: first it takes effect, then it is answered."""
 
-    effect: GrantLease | KeepLeaseAlive | ListAllKeys | WatchKeys | CheckKeys | WriteKeys
+    effect: GrantLease | KeepLeaseAlive | ListAllKeys | WatchKeys | ListKeysForCheck | WriteKeys
     answer: Event | None = None
     position: int | None = None
     """The revision that an established watch delivers next."""
@@ -80,7 +80,7 @@ class Host:
     """A registrar, its requests under way, and a follower that knows only the notifications."""
 
     store: SimStore
-    rules: RegistrarRules = field(default_factory=RegistrarRules)
+    rules: RegistrarSettings = field(default_factory=RegistrarSettings)
     fallback: tuple[Registration, ...] = ()
     lease: int = NO_LEASE
     former: int = NO_LEASE
@@ -141,12 +141,12 @@ class Host:
 
     def _take(self, effect: Effect) -> None:
         match effect:
-            case GrantLease() | KeepLeaseAlive() | ListAllKeys() | WatchKeys() | CheckKeys() | WriteKeys():
+            case GrantLease() | KeepLeaseAlive() | ListAllKeys() | WatchKeys() | ListKeysForCheck() | WriteKeys():
                 self._begin(Pending(effect))
             case RevokeLease():
                 assert effect.lease in self.leases - {self.state.lease}
                 self.store.revoke(effect.lease)
-            case NotifyFollowers():
+            case NotifySubscribers():
                 assert self.known is not None or effect.is_snapshot
                 before = {} if self.known is None or effect.is_snapshot else self.known
                 left = {place: each for place, each in before.items() if place not in effect.removed_locations}
@@ -163,8 +163,8 @@ class Host:
         if isinstance(pending.effect, WriteKeys):
             self._check_write(pending.effect)
         if before is not None:
-            assert isinstance(before.effect, ListAllKeys | WatchKeys | CheckKeys), "two operations at a time"
-            assert isinstance(pending.effect, ListAllKeys | WatchKeys | CheckKeys)
+            assert isinstance(before.effect, ListAllKeys | WatchKeys | ListKeysForCheck), "two operations at a time"
+            assert isinstance(pending.effect, ListAllKeys | WatchKeys | ListKeysForCheck)
             assert pending.effect.number > before.effect.number
             self.stale.append(before)
         self.pending[kind] = pending
@@ -174,12 +174,12 @@ class Host:
         puts, removals = {key for key, _ in write.puts}, {key for key, _ in write.removals}
         assert write.lease == self.state.lease
         assert (puts | removals) & own == puts
-        assert self.state.is_complete or not removals
+        assert self.state.has_all_own_registrations or not removals
         assert {lease for _, lease in write.removals} <= self.leases
         assert MAX_OPERATIONS >= max(len(puts), len(removals)) > 0
         for key in puts:
             last = self.put_at.get((key, write.lease))
-            assert last is None or self.store.now >= last + MIN_REWRITE_INTERVAL_S
+            assert last is None or self.store.now >= last + MIN_KEY_REWRITE_INTERVAL_S
         self.writes.update(puts | removals)
 
     def perform(self, kind: str, *, parts: int = 2) -> None:
@@ -209,7 +209,7 @@ class Host:
         """Let the watch deliver the changes of some revisions in one batch."""
         if not (event := next_batch(self.pending[FOLLOW], self.store, revisions)):
             return []
-        if isinstance(event, FollowingFailed):
+        if isinstance(event, ListOrWatchFailed):
             del self.pending[FOLLOW]
         self._note(FOLLOW, event)
         return self.on(event)
@@ -229,22 +229,26 @@ class Host:
     def _note(self, kind: str, event: Event) -> None:
         now = self.store.now
         match event:
-            case LeaseHeld() if event.lease not in self.leases:
+            case LeaseConfirmed() if event.lease not in self.leases:
                 self.leases.add(event.lease)
                 self.excuses[""] += 1
             case KeysListed():
                 self.excuses[""] += 1
             case KeyChangesReceived():
                 self.excuses.update(each.key for each in event.batch.events)
-            case WriteDone():
+            case KeyWriteSucceeded():
                 self.put_at |= {(key, event.lease): now for key in event.put_keys}
                 for key in event.removed_keys:
                     self.put_at.pop((key, event.lease), None)
-            case LeaseFailed() | WriteFailed():
+            case LeaseRequestFailed() | KeyWriteFailed():
                 self.excuses[""] += kind == WRITE
-                self.not_before[kind] = now + (REFUSED_RETRY_S if event.is_refused else FIRST_RETRY_S)
-            case FollowingFailed() if event.number == self.state.follower.request_number:
-                self.not_before[FOLLOW] = now + (REFUSED_RETRY_S if event.is_refused else FIRST_RETRY_S)
+                self.not_before[kind] = now + (
+                    RETRY_DELAY_AFTER_REFUSAL_S if event.is_refused else MIN_ETCD_RETRY_DELAY_S
+                )
+            case ListOrWatchFailed() if event.number == self.state.follower.request_number:
+                self.not_before[FOLLOW] = now + (
+                    RETRY_DELAY_AFTER_REFUSAL_S if event.is_refused else MIN_ETCD_RETRY_DELAY_S
+                )
             case _:
                 pass
 
@@ -253,13 +257,15 @@ class Host:
         state = self.state
         assert self.known == state.view
         assert {build_location_key(location): each for location, each in self.own.items()} == state.own_registrations
-        assert not state.held_locations.keys() & self.own.keys()
-        if state.is_complete and (state.has_listed or now >= state.created_at + self.rules.first_view_wait_s):
+        assert not state.vanished_locations.keys() & self.own.keys()
+        if state.has_all_own_registrations and (
+            state.has_listed_store_keys or now >= state.created_at + self.rules.first_listing_timeout_s
+        ):
             assert state.view is not None
         if state.view is not None:
-            assert state.is_complete
+            assert state.has_all_own_registrations
             assert state.view.items() >= self.own.items()
-            assert notify_followers(replace(state, view=None), None, self.rules)[0].view == state.view
+            assert notify_subscribers(replace(state, view=None), None, self.rules)[0].view == state.view
         assert self.wake_at is None or self.wake_at > now
         assert self.wake_at is not None or any(each.position is None for each in self.pending.values())
         for key, number in self.writes.items():
@@ -314,12 +320,12 @@ class World:
 def _failure(pending: Pending, *, refused: bool) -> Event:
     match pending.effect:
         case GrantLease() | KeepLeaseAlive():
-            return LeaseFailed(reason="no answer", is_refused=refused)
-        case ListAllKeys(number=number) | WatchKeys(number=number) | CheckKeys(number=number):
-            return FollowingFailed(number=number, reason="no answer", is_refused=refused)
+            return LeaseRequestFailed(reason="no answer", is_refused=refused)
+        case ListAllKeys(number=number) | WatchKeys(number=number) | ListKeysForCheck(number=number):
+            return ListOrWatchFailed(number=number, reason="no answer", is_refused=refused)
         case WriteKeys(puts=puts, removals=removals):
             keys = tuple(key for key, _ in puts + removals)
-            return WriteFailed(keys=keys, reason="no answer", is_refused=refused)
+            return KeyWriteFailed(keys=keys, reason="no answer", is_refused=refused)
         case _:
             assert_never(pending.effect)
 
@@ -328,16 +334,16 @@ def performed(pending: Pending, store: SimStore, *, parts: int = 2) -> Event:
     """Perform a request, or some parts of a write, and return its answer."""
     match pending.effect:
         case GrantLease(ttl_s=ttl_s):
-            return LeaseHeld(lease=store.grant(ttl_s), ttl_s=ttl_s)
+            return LeaseConfirmed(lease=store.grant(ttl_s), ttl_s=ttl_s)
         case KeepLeaseAlive(lease=lease):
-            return LeaseHeld(lease=lease, ttl_s=NEVER_S) if store.keep_alive(lease) else LeaseGone(lease=lease)
+            return LeaseConfirmed(lease=lease, ttl_s=NEVER_S) if store.keep_alive(lease) else LeaseGone(lease=lease)
         case ListAllKeys(number=number):
             return KeysListed(number=number, listing=store.listing())
-        case CheckKeys(number=number):
-            return KeysChecked(number=number, listing=store.listing())
+        case ListKeysForCheck(number=number):
+            return KeysListedForCheck(number=number, listing=store.listing())
         case WatchKeys(number=number, from_revision=revision):
             if revision < store.oldest:
-                return FollowingFailed(number=number, reason="compacted", is_compacted=True)
+                return ListOrWatchFailed(number=number, reason="compacted", is_compacted=True)
             pending.position = revision
             return KeyChangesReceived(number=number, batch=WatchBatch(revision=store.revision))
         case WriteKeys():
@@ -350,19 +356,21 @@ def _written(write: WriteKeys, store: SimStore, parts: int) -> Event:
     put, removed = tuple(key for key, _ in write.puts), tuple(key for key, _ in write.removals)
     store.delete(*(key for key, lease in write.removals if key in store.under(lease)))
     if parts == 1:
-        return WriteFailed(keys=put + removed, reason="no answer")
+        return KeyWriteFailed(keys=put + removed, reason="no answer")
     if put and not store.put(*put, lease=write.lease):
-        return WriteFailed(keys=put + removed, reason="the lease is gone", expired_lease=write.lease)
-    return WriteDone(lease=write.lease, put_keys=put, revision=store.revision if put else 0, removed_keys=removed)
+        return KeyWriteFailed(keys=put + removed, reason="the lease is gone", expired_lease=write.lease)
+    return KeyWriteSucceeded(
+        lease=write.lease, put_keys=put, revision=store.revision if put else 0, removed_keys=removed
+    )
 
 
-def next_batch(watch: Pending, store: SimStore, revisions: int) -> KeyChangesReceived | FollowingFailed | None:
+def next_batch(watch: Pending, store: SimStore, revisions: int) -> KeyChangesReceived | ListOrWatchFailed | None:
     """Return the next batch of an established watch, with the changes of some revisions."""
     position = watch.position
     assert isinstance(watch.effect, WatchKeys)
     assert position is not None
     if position < store.oldest:
-        return FollowingFailed(number=watch.effect.number, reason="compacted", is_compacted=True)
+        return ListOrWatchFailed(number=watch.effect.number, reason="compacted", is_compacted=True)
     due = [batch for batch in store.history if batch.revision >= position][:revisions]
     if not due:
         return None

@@ -61,7 +61,7 @@ def test__registry__is_complete_when_every_awaited_owner_announced() -> None:
     state = local_registry.replace_registrations(state, "a", [])
     assert not state.is_complete
     assert local_registry.replace_registrations(state, "b", []).is_complete
-    assert local_registry.give_up_waiting(state).is_complete
+    assert local_registry.stop_waiting_for_owners(state).is_complete
 
 
 CHANGES = st.tuples(

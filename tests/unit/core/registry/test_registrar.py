@@ -8,23 +8,23 @@ import pytest
 from unit.core.registry.registrar_world import FOLLOW, LEASE, WRITE, Host, World, at, key_at
 from unit.core.simulated_store import NEVER_S
 
-from quaestor_actors.core.follower import FIRST_RETRY_S, MAX_RETRY_S, REFUSED_RETRY_S
-from quaestor_actors.core.registry.registrar import MIN_REWRITE_INTERVAL_S, classify_store_state
-from quaestor_actors.core.registry.registrar_state import OwnRegistrationsComplete, RegistrarRules
+from quaestor_actors.core.follower import MAX_ETCD_RETRY_DELAY_S, MIN_ETCD_RETRY_DELAY_S, RETRY_DELAY_AFTER_REFUSAL_S
+from quaestor_actors.core.registry.registrar import MIN_KEY_REWRITE_INTERVAL_S, classify_store_state
+from quaestor_actors.core.registry.registrar_state import OwnRegistrationsComplete, RegistrarSettings
 from quaestor_actors.core.states import StoreConnectionState
 from quaestor_actors.core.store import NO_LEASE
 from quaestor_actors.core.store_requests import (
     GrantLease,
     KeepLeaseAlive,
+    KeyWriteFailed,
+    LeaseConfirmed,
     LeaseGone,
-    LeaseHeld,
     ListAllKeys,
     RevokeLease,
-    WriteFailed,
     WriteKeys,
 )
 
-RULES = RegistrarRules()
+RULES = RegistrarSettings()
 
 
 @pytest.fixture
@@ -42,7 +42,7 @@ def test__at_the_start__lease_is_granted_and_store_listed_at_once(world: World) 
 
 def test__lease__is_kept_alive_every_refresh(world: World) -> None:
     host = world.start()
-    world.pass_time(10 * RULES.refresh_s, answering=True)
+    world.pass_time(10 * RULES.refresh_interval_s, answering=True)
     assert host.effects == 10 * [KeepLeaseAlive(lease=host.state.lease)]
 
 
@@ -84,7 +84,7 @@ def test__lost_lease__is_replaced_and_all_keys_are_listed_and_written_again(worl
     host = world.start(at(1), at(2))
     lost = host.state.lease
     world.store.revoke(lost)
-    world.pass_time(RULES.refresh_s + FIRST_RETRY_S, answering=True)
+    world.pass_time(RULES.refresh_interval_s + MIN_ETCD_RETRY_DELAY_S, answering=True)
     assert host.all(ListAllKeys)
     assert host.state.lease != lost
     assert world.store.under(host.state.lease) == {key_at(1), key_at(2)}
@@ -94,7 +94,7 @@ def test__lost_lease__is_replaced_and_all_keys_are_listed_and_written_again(worl
 def test__lease_that_a_write_finds_ended_while_it_is_kept_alive__is_replaced_once(world: World, answer: str) -> None:
     host = world.start()
     lost = host.state.lease
-    world.pass_time(RULES.refresh_s)
+    world.pass_time(RULES.refresh_interval_s)
     assert host.all(KeepLeaseAlive)
     world.store.revoke(lost)
     host.add(at(1))
@@ -102,12 +102,12 @@ def test__lease_that_a_write_finds_ended_while_it_is_kept_alive__is_replaced_onc
     assert not host.all(GrantLease)
     if answer == "failed":
         host.fail(LEASE)
-        world.pass_time(FIRST_RETRY_S)
+        world.pass_time(MIN_ETCD_RETRY_DELAY_S)
     else:
         del host.pending[LEASE]
-        host.on(LeaseHeld(lease=lost, ttl_s=10.0) if answer == "held" else LeaseGone(lease=lost))
+        host.on(LeaseConfirmed(lease=lost, ttl_s=10.0) if answer == "held" else LeaseGone(lease=lost))
     assert len(host.all(GrantLease)) == 1
-    world.pass_time(FIRST_RETRY_S, answering=True)
+    world.pass_time(MIN_ETCD_RETRY_DELAY_S, answering=True)
     assert len(host.all(GrantLease)) == 1
     assert world.store.under(host.state.lease) == {key_at(1)}
 
@@ -116,13 +116,13 @@ def test__write_that_finds_the_lease_ended__does_not_shorten_the_pause_after_a_f
     world: World,
 ) -> None:
     host = world.start()
-    world.pass_time(RULES.refresh_s)
+    world.pass_time(RULES.refresh_interval_s)
     host.add(at(1))
     host.fail(LEASE)
     world.store.revoke(host.state.lease)
     host.answer(WRITE)
     assert not host.all(GrantLease)
-    world.pass_time(FIRST_RETRY_S)
+    world.pass_time(MIN_ETCD_RETRY_DELAY_S)
     assert len(host.all(GrantLease)) == 1
 
 
@@ -208,14 +208,14 @@ def test__key_that_another_client_keeps_deleting__is_written_once_a_second(world
     host = world.start(at(1))
     for _ in range(100):
         world.store.delete(key_at(1))
-        world.pass_time(MIN_REWRITE_INTERVAL_S / 10, answering=True)
+        world.pass_time(MIN_KEY_REWRITE_INTERVAL_S / 10, answering=True)
     assert 9 <= len(host.all(WriteKeys)) <= 11
-    world.pass_time(MIN_REWRITE_INTERVAL_S, answering=True)
+    world.pass_time(MIN_KEY_REWRITE_INTERVAL_S, answering=True)
     assert world.store.under(host.state.lease) == {key_at(1)}
 
 
 def test__key_that_another_client_has_deleted__is_written_as_soon_as_the_limit_allows(world: World) -> None:
-    host = Host(world.store, rules=RegistrarRules(refresh_s=3600.0))
+    host = Host(world.store, rules=RegistrarSettings(refresh_interval_s=3600.0))
     world.hosts.append(host)
     world.settle()
     world.pass_time(0.3)
@@ -223,8 +223,8 @@ def test__key_that_another_client_has_deleted__is_written_as_soon_as_the_limit_a
     world.settle()
     world.store.delete(key_at(1))
     world.settle()
-    assert host.wake_at == 0.3 + MIN_REWRITE_INTERVAL_S
-    world.pass_time(MIN_REWRITE_INTERVAL_S, answering=True)
+    assert host.wake_at == 0.3 + MIN_KEY_REWRITE_INTERVAL_S
+    world.pass_time(MIN_KEY_REWRITE_INTERVAL_S, answering=True)
     assert world.store.under(host.state.lease) == {key_at(1)}
 
 
@@ -252,11 +252,11 @@ def test__many_keys__are_written_and_deleted_as_many_at_a_time_as_etcd_takes(wor
 
 def test__while_the_lease_is_in_doubt__nothing_is_written(world: World) -> None:
     host = world.start()
-    world.pass_time(RULES.refresh_s)
+    world.pass_time(RULES.refresh_interval_s)
     host.fail(LEASE)
     host.add(at(1))
     assert not host.all(WriteKeys)
-    world.pass_time(FIRST_RETRY_S, answering=True)
+    world.pass_time(MIN_ETCD_RETRY_DELAY_S, answering=True)
     assert world.store.under(host.state.lease) == {key_at(1)}
 
 
@@ -267,9 +267,9 @@ def test__failed_write__is_repeated_soon(world: World) -> None:
     host = world.start()
     host.add(at(1))
     host.fail(WRITE)
-    world.pass_time(FIRST_RETRY_S, answering=True)
+    world.pass_time(MIN_ETCD_RETRY_DELAY_S, answering=True)
     assert world.store.under(host.state.lease) == {key_at(1)}
-    world.pass_time(RULES.refresh_s, answering=True)
+    world.pass_time(RULES.refresh_interval_s, answering=True)
     assert host.state.last_error is None
 
 
@@ -277,9 +277,9 @@ def test__refused_write__is_repeated_late(world: World) -> None:
     host = world.start()
     host.add(at(1))
     host.fail(WRITE, refused=True)
-    world.pass_time(REFUSED_RETRY_S - FIRST_RETRY_S, answering=True)
+    world.pass_time(RETRY_DELAY_AFTER_REFUSAL_S - MIN_ETCD_RETRY_DELAY_S, answering=True)
     assert len(host.all(WriteKeys)) == 1
-    world.pass_time(FIRST_RETRY_S, answering=True)
+    world.pass_time(MIN_ETCD_RETRY_DELAY_S, answering=True)
     assert world.store.under(host.state.lease) == {key_at(1)}
 
 
@@ -300,7 +300,7 @@ def test__deletion_that_the_watch_delivers_before_the_answer_to_our_write__is_no
     world.store.delete(key_at(1))
     host.answer(FOLLOW)
     host.answer(WRITE)
-    world.pass_time(MIN_REWRITE_INTERVAL_S, answering=True)
+    world.pass_time(MIN_KEY_REWRITE_INTERVAL_S, answering=True)
     assert world.store.under(host.state.lease) == {key_at(1)}
 
 
@@ -311,7 +311,7 @@ def test__echo_that_is_older_than_our_own_write__is_ignored(world: World) -> Non
     host.add(at(1))
     host.answer(WRITE)
     host.deliver(1)
-    world.pass_time(2 * MIN_REWRITE_INTERVAL_S)
+    world.pass_time(2 * MIN_KEY_REWRITE_INTERVAL_S)
     assert len(host.all(WriteKeys)) == 1
     host.remove(at(1))
     assert len(host.all(WriteKeys)) == 2
@@ -324,7 +324,7 @@ def test__write_under_a_lease_that_has_ended_meanwhile__is_repeated_under_the_ne
     lost = host.state.lease
     world.store.revoke(lost)
     del host.pending[FOLLOW]
-    world.pass_time(RULES.refresh_s)
+    world.pass_time(RULES.refresh_interval_s)
     host.answer(LEASE)
     host.answer(LEASE)
     host.answer(FOLLOW)
@@ -365,9 +365,9 @@ def test__writes_that_fail_for_long__are_repeated_at_growing_pauses_and_shown_to
         world.pass_time(0.1)
         for kind in sorted({LEASE, FOLLOW} & host.pending.keys()):
             host.answer(kind)
-    assert len(host.all(WriteKeys)) <= 60 / MAX_RETRY_S + 10
+    assert len(host.all(WriteKeys)) <= 60 / MAX_ETCD_RETRY_DELAY_S + 10
     assert classify_store_state(host.state, world.store.now) is StoreConnectionState.DEGRADED
-    world.pass_time(MAX_RETRY_S + RULES.refresh_s, answering=True)
+    world.pass_time(MAX_ETCD_RETRY_DELAY_S + RULES.refresh_interval_s, answering=True)
     assert classify_store_state(host.state, world.store.now) is StoreConnectionState.FOLLOWING
     assert world.store.under(host.state.lease) == {key_at(1)}
 
@@ -378,9 +378,9 @@ def test__lease_that_every_write_finds_ended__is_requested_with_pauses(world: Wo
     for _ in range(600):
         if (pending := host.pending.pop(WRITE, None)) is not None:
             assert isinstance(pending.effect, WriteKeys)
-            host.on(WriteFailed(keys=(key_at(1),), reason="gone", expired_lease=pending.effect.lease))
+            host.on(KeyWriteFailed(keys=(key_at(1),), reason="gone", expired_lease=pending.effect.lease))
         world.pass_time(0.1)
         for kind in sorted({LEASE, FOLLOW} & host.pending.keys()):
             host.answer(kind)
-    assert len(host.all(WriteKeys)) <= 60 / MAX_RETRY_S + 10
+    assert len(host.all(WriteKeys)) <= 60 / MAX_ETCD_RETRY_DELAY_S + 10
     assert len(host.all(GrantLease)) <= len(host.all(WriteKeys))

@@ -7,12 +7,18 @@ from itertools import pairwise
 import pytest
 from unit.core.registry.registrar_world import FOLLOW, LEASE, Host, World, at, key_at
 
-from quaestor_actors.core.follower import FIRST_RETRY_S, MAX_RETRY_S, REFUSED_RETRY_S
-from quaestor_actors.core.registry.registrar_state import Event, LogWarning, OwnRegistrationsComplete, RegistrarRules
+from quaestor_actors.core.follower import MAX_ETCD_RETRY_DELAY_S, MIN_ETCD_RETRY_DELAY_S, RETRY_DELAY_AFTER_REFUSAL_S
+from quaestor_actors.core.registry.registrar_state import Event, LogWarning, OwnRegistrationsComplete, RegistrarSettings
 from quaestor_actors.core.store import Listing, WatchBatch
-from quaestor_actors.core.store_requests import FollowingFailed, KeyChangesReceived, KeysListed, ListAllKeys, WatchKeys
+from quaestor_actors.core.store_requests import (
+    KeyChangesReceived,
+    KeysListed,
+    ListAllKeys,
+    ListOrWatchFailed,
+    WatchKeys,
+)
 
-RULES = RegistrarRules()
+RULES = RegistrarSettings()
 
 
 @pytest.fixture
@@ -34,7 +40,7 @@ def test__broken_watch__is_replaced_by_a_list_after_a_delay(world: World) -> Non
     world.store.put(key_at(1))
     host.fail(FOLLOW)
     assert not host.all(ListAllKeys)
-    world.pass_time(FIRST_RETRY_S, answering=True)
+    world.pass_time(MIN_ETCD_RETRY_DELAY_S, answering=True)
     assert len(host.all(ListAllKeys)) == 1
     assert host.ports() == [1]
 
@@ -47,7 +53,7 @@ def test__compacted_store__is_listed_after_a_pause(world: World) -> None:
     world.store.compact()
     host.answer(FOLLOW)
     assert not host.all(ListAllKeys)
-    world.pass_time(FIRST_RETRY_S, answering=True)
+    world.pass_time(MIN_ETCD_RETRY_DELAY_S, answering=True)
     assert len(host.all(ListAllKeys)) == 1
     assert host.ports() == [2]
     assert host.state.last_error is None
@@ -78,19 +84,19 @@ def test__without_a_lease__the_store_is_listed_after_an_outage(world: World) -> 
     world.store.wipe()
     world.store.put(key_at(2))
     host.fail(FOLLOW)
-    world.pass_time(RULES.hold_s + FIRST_RETRY_S, answering=True)
+    world.pass_time(RULES.vanished_location_grace_s + MIN_ETCD_RETRY_DELAY_S, answering=True)
     assert host.ports() == [2]
 
 
 def test__late_answer_to_an_abandoned_watch_or_list__is_dropped(world: World) -> None:
     host = world.start()
     number = host.state.follower.request_number
-    host.on(FollowingFailed(number=number, reason="no answer"))
+    host.on(ListOrWatchFailed(number=number, reason="no answer"))
     before = host.state
     batch = WatchBatch(revision=99)
     host.on(KeyChangesReceived(number=number, batch=batch))
     host.on(KeysListed(number=number, listing=Listing(revision=99, entries=())))
-    host.on(FollowingFailed(number=number, reason="no answer", is_compacted=True))
+    host.on(ListOrWatchFailed(number=number, reason="no answer", is_compacted=True))
     assert host.state == before
 
 
@@ -112,9 +118,9 @@ def test__store_that_refuses__is_asked_again_late(world: World) -> None:
     host = Host(world.store)
     world.hosts.append(host)
     host.fail(FOLLOW, refused=True)
-    world.pass_time(REFUSED_RETRY_S - FIRST_RETRY_S)
+    world.pass_time(RETRY_DELAY_AFTER_REFUSAL_S - MIN_ETCD_RETRY_DELAY_S)
     assert len(host.all(ListAllKeys)) == 1
-    world.pass_time(FIRST_RETRY_S)
+    world.pass_time(MIN_ETCD_RETRY_DELAY_S)
     assert len(host.all(ListAllKeys)) == 2
 
 
@@ -127,8 +133,8 @@ def test__store_that_does_not_answer__is_asked_again_at_growing_pauses(world: Wo
             host.fail(FOLLOW)
         world.pass_time(0.01)
     pauses = [after - before for before, after in pairwise(tries)]
-    assert pauses[0] == pytest.approx(FIRST_RETRY_S, abs=0.02)
-    assert pauses[-1] == pytest.approx(MAX_RETRY_S, abs=0.02)
+    assert pauses[0] == pytest.approx(MIN_ETCD_RETRY_DELAY_S, abs=0.02)
+    assert pauses[-1] == pytest.approx(MAX_ETCD_RETRY_DELAY_S, abs=0.02)
     assert all(later >= earlier - 0.02 for earlier, later in pairwise(pauses))
 
 
@@ -146,9 +152,9 @@ def test__store_whose_watches_always_fail__is_listed_with_pauses(world: World, f
         elif pending is not None:
             number = pending.effect.number if isinstance(pending.effect, WatchKeys) else 0
             answers: dict[str, Event] = {
-                "compacted": FollowingFailed(number=number, reason="compacted", is_compacted=True),
+                "compacted": ListOrWatchFailed(number=number, reason="compacted", is_compacted=True),
                 "behind": KeyChangesReceived(number=number, batch=WatchBatch(revision=1)),
             }
             host.on(answers[fault])
         world.pass_time(0.01)
-    assert 10 <= len(host.all(ListAllKeys)) <= 10.0 / FIRST_RETRY_S
+    assert 10 <= len(host.all(ListAllKeys)) <= 10.0 / MIN_ETCD_RETRY_DELAY_S

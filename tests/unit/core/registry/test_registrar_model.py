@@ -14,16 +14,16 @@ from support.profiles import examples
 from unit.core.registry.registrar_world import FOLLOW, WRITE, Host, Pending, World, at, key_at, performed
 from unit.core.simulated_store import NEVER_S
 
-from quaestor_actors.core.follower import REFUSED_RETRY_S
+from quaestor_actors.core.follower import RETRY_DELAY_AFTER_REFUSAL_S
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.registry.location_key import build_location_key, parse_location_key
 from quaestor_actors.core.registry.registrar import classify_store_state
-from quaestor_actors.core.registry.registrar_state import OwnRegistrationsComplete, RegistrarRules
+from quaestor_actors.core.registry.registrar_state import OwnRegistrationsComplete, RegistrarSettings
 from quaestor_actors.core.states import StoreConnectionState
 from quaestor_actors.core.store import NO_LEASE
 
-TTL_S = RegistrarRules().ttl_s
-HOLD_S = RegistrarRules().hold_s
+TTL_S = RegistrarSettings().ttl_s
+HOLD_S = RegistrarSettings().vanished_location_grace_s
 RECOVERY_S = 2.0
 """The time after which all serving locations are registered again, and the lease and the watch exist."""
 EFFECTS_OF_RECOVERY = 40
@@ -116,7 +116,7 @@ class Interleavings(RuleBasedStateMachine):
             self.late.append(host.pending[kind])
         host.fail(kind, refused=refused)
         if refused:
-            self.refused_until = self.store.now + REFUSED_RETRY_S
+            self.refused_until = self.store.now + RETRY_DELAY_AFTER_REFUSAL_S
 
     @precondition(lambda self: self.late)
     @rule(data=st.data())
@@ -242,7 +242,7 @@ class Interleavings(RuleBasedStateMachine):
             assert len(host.effects) - number <= EFFECTS_PER_S
             self.is_registered(host)
             assert set(host.known or ()) == self.locations() | host.own.keys()
-            assert not host.state.held_locations
+            assert not host.state.vanished_locations
             assert not host.state.dirty_keys
             assert host.state.previous_lease == NO_LEASE
             assert host.former == NO_LEASE or host.former in self.store.ended or not self.store.under(host.former)

@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 from unit.core.registry.registrar_world import FOLLOW, LEASE, WRITE, Host, World, at, key_at
 
-from quaestor_actors.core.follower import FIRST_RETRY_S, MAX_RETRY_S
+from quaestor_actors.core.follower import MAX_ETCD_RETRY_DELAY_S, MIN_ETCD_RETRY_DELAY_S
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.registry.location_key import build_location_key
 from quaestor_actors.core.registry.registrar import MIN_OUTAGE_S, classify_store_state
-from quaestor_actors.core.registry.registrar_state import NotifyFollowers, OwnRegistrationsComplete, RegistrarRules
+from quaestor_actors.core.registry.registrar_state import NotifySubscribers, OwnRegistrationsComplete, RegistrarSettings
 from quaestor_actors.core.states import StoreConnectionState
 
-RULES = RegistrarRules()
+RULES = RegistrarSettings()
 
 
 @pytest.fixture
@@ -47,7 +47,7 @@ def test__own_registrations__count_as_their_owners_announced_them(world: World) 
     world.settle()
     world.store.wipe()
     outage(world, host)
-    assert not host.all(NotifyFollowers)
+    assert not host.all(NotifySubscribers)
     assert host.known == {at(1).location: at(1, incarnation=7)}
 
 
@@ -60,7 +60,7 @@ def test__registrations_of_other_clusters_and_of_the_original__are_in_the_view(w
     world.store.delete(key_at(2), key_at(3))
     world.settle()
     assert host.ports() == [1]
-    assert all(not tell.is_snapshot for tell in host.all(NotifyFollowers))
+    assert all(not tell.is_snapshot for tell in host.all(NotifySubscribers))
 
 
 def test__key_that_is_deleted_and_created_again__has_a_new_incarnation(world: World) -> None:
@@ -90,7 +90,7 @@ def test__key_without_lease_that_became_ours__leaves_the_view_when_the_location_
 
 def test__tls_settings_for_other_clusters__depend_on_the_service(world: World) -> None:
     tls = ClientTls(ca_certificate_file="/ca.pem")
-    host = Host(world.store, rules=RegistrarRules(tls={"Secure": tls}))
+    host = Host(world.store, rules=RegistrarSettings(tls={"Secure": tls}))
     world.hosts.append(host)
     secure, plain, other = at(1, service="Secure", use_tls=True), at(2, service="Secure"), at(3, use_tls=True)
     world.store.put(*(build_location_key(each.location) for each in (secure, plain, other)))
@@ -112,15 +112,15 @@ def test__location_that_vanishes_right_after_an_outage__is_held_and_keeps_its_in
     world.settle()
     before = dict(host.known or {})
     outage(world, host)
-    world.pass_time(MAX_RETRY_S, answering=True)
+    world.pass_time(MAX_ETCD_RETRY_DELAY_S, answering=True)
     world.store.delete(key_at(1), key_at(2))
     world.settle()
-    world.pass_time(RULES.hold_s - MAX_RETRY_S, answering=True)
+    world.pass_time(RULES.vanished_location_grace_s - MAX_ETCD_RETRY_DELAY_S, answering=True)
     assert host.known == before
     world.store.put(key_at(1), lease=world.store.grant())
     world.settle()
     assert host.known == before
-    world.pass_time(MAX_RETRY_S, answering=True)
+    world.pass_time(MAX_ETCD_RETRY_DELAY_S, answering=True)
     assert host.known == {at(1).location: before[at(1).location]}
 
 
@@ -132,10 +132,10 @@ def test__successor__sends_the_same_incarnations_as_its_predecessor(world: World
     outage(world, host)
     world.store.delete(key_at(1), key_at(2))
     world.store.put(key_at(1), key_at(2), lease=world.store.grant())
-    world.pass_time(MAX_RETRY_S, answering=True)
+    world.pass_time(MAX_ETCD_RETRY_DELAY_S, answering=True)
     assert host.known == before
     assert world.start(after=host).known == before
-    world.pass_time(RULES.hold_s, answering=True)
+    world.pass_time(RULES.vanished_location_grace_s, answering=True)
     world.store.delete(key_at(1))
     world.store.put(key_at(1))
     world.settle()
@@ -153,12 +153,12 @@ def test__locations_of_a_store_that_has_lost_its_data__are_held(world: World) ->
     before = dict(host.known or {})
     world.store.wipe()
     fail_all(host)
-    world.pass_time(2 * FIRST_RETRY_S, answering=True)
+    world.pass_time(2 * MIN_ETCD_RETRY_DELAY_S, answering=True)
     assert host.known == before
     world.store.put(key_at(2))
     world.settle()
     assert host.known == before
-    world.pass_time(RULES.hold_s, answering=True)
+    world.pass_time(RULES.vanished_location_grace_s, answering=True)
     assert host.known == {at(2).location: before[at(2).location]}
 
 
@@ -167,11 +167,11 @@ def test__location_that_vanishes_after_our_lease_was_lost__is_held(world: World)
     world.store.put(key_at(1), lease=world.store.grant())
     world.settle()
     world.store.revoke(host.state.lease)
-    world.pass_time(RULES.refresh_s, answering=True)
+    world.pass_time(RULES.refresh_interval_s, answering=True)
     world.store.delete(key_at(1))
     world.settle()
     assert host.ports() == [1]
-    world.pass_time(RULES.hold_s, answering=True)
+    world.pass_time(RULES.vanished_location_grace_s, answering=True)
     assert host.ports() == []
 
 
@@ -180,12 +180,12 @@ def test__location_that_vanishes_at_any_other_time__leaves_the_view_at_once(worl
     world.store.put(key_at(1))
     world.settle()
     outage(world, host, duration_s=MIN_OUTAGE_S / 2)
-    world.pass_time(MAX_RETRY_S, answering=True)
+    world.pass_time(MAX_ETCD_RETRY_DELAY_S, answering=True)
     world.store.delete(key_at(1))
     world.settle()
     assert host.ports() == []
     outage(world, host)
-    world.pass_time(RULES.hold_s + MAX_RETRY_S, answering=True)
+    world.pass_time(RULES.vanished_location_grace_s + MAX_ETCD_RETRY_DELAY_S, answering=True)
     world.store.put(key_at(2))
     world.store.delete(key_at(2))
     world.settle()
@@ -197,12 +197,12 @@ def test__held_location_that_returned__leaves_the_view_at_once_when_it_vanishes_
     world.store.put(key_at(1))
     world.settle()
     outage(world, host)
-    world.pass_time(RULES.hold_s, answering=True)
+    world.pass_time(RULES.vanished_location_grace_s, answering=True)
     world.store.delete(key_at(1))
     world.settle()
     assert host.ports() == [1]
     world.store.put(key_at(1))
-    world.pass_time(MAX_RETRY_S, answering=True)
+    world.pass_time(MAX_ETCD_RETRY_DELAY_S, answering=True)
     world.store.delete(key_at(1))
     world.settle()
     assert host.ports() == []
@@ -214,12 +214,12 @@ def test__held_location__is_held_again_after_a_second_outage(world: World) -> No
     world.settle()
     outage(world, host)
     world.store.delete(key_at(1))
-    world.pass_time(MAX_RETRY_S, answering=True)
+    world.pass_time(MAX_ETCD_RETRY_DELAY_S, answering=True)
     outage(world, host)
     assert host.ports() == [1]
-    world.pass_time(RULES.hold_s, answering=True)
+    world.pass_time(RULES.vanished_location_grace_s, answering=True)
     assert host.ports() == [1]
-    world.pass_time(MAX_RETRY_S, answering=True)
+    world.pass_time(MAX_ETCD_RETRY_DELAY_S, answering=True)
     assert host.ports() == []
 
 
@@ -229,7 +229,7 @@ def test__held_location_that_serves_here_now__leaves_the_view_when_it_stops(worl
     world.settle()
     outage(world, host)
     world.store.delete(key_at(1))
-    world.pass_time(MAX_RETRY_S, answering=True)
+    world.pass_time(MAX_ETCD_RETRY_DELAY_S, answering=True)
     assert host.ports() == [1]
     host.add(at(1))
     world.settle()
@@ -244,7 +244,7 @@ def test__first_view__waits_for_all_owners(world: World) -> None:
     host = Host(world.store, fallback=(at(9),))
     world.hosts.append(host)
     host.add(at(1))
-    world.pass_time(2 * RULES.first_view_wait_s, answering=True)
+    world.pass_time(2 * RULES.first_listing_timeout_s, answering=True)
     assert host.ports() is None
     host.on(OwnRegistrationsComplete())
     assert host.ports() == [1]
@@ -257,9 +257,9 @@ def test__first_view__waits_for_the_store_and_is_the_fallback_until_it_answers(w
     host.add(at(1))
     host.on(OwnRegistrationsComplete())
     assert classify_store_state(host.state, world.store.now) is StoreConnectionState.CONNECTING
-    world.pass_time(RULES.first_view_wait_s - FIRST_RETRY_S)
+    world.pass_time(RULES.first_listing_timeout_s - MIN_ETCD_RETRY_DELAY_S)
     assert host.ports() is None
-    world.pass_time(FIRST_RETRY_S)
+    world.pass_time(MIN_ETCD_RETRY_DELAY_S)
     assert host.ports() == [1, 8, 9]
     assert classify_store_state(host.state, world.store.now) is StoreConnectionState.FALLBACK
     host.add(at(9, incarnation=5))
@@ -285,13 +285,13 @@ def test__fallback__never_comes_back(world: World) -> None:
 
 def test__outage__is_shown_to_people_only_if_it_lasts(world: World) -> None:
     host = world.start()
-    world.pass_time(RULES.refresh_s)
+    world.pass_time(RULES.refresh_interval_s)
     host.fail(FOLLOW)
     assert classify_store_state(host.state, world.store.now) is StoreConnectionState.FOLLOWING
-    world.pass_time(MIN_OUTAGE_S - FIRST_RETRY_S)
+    world.pass_time(MIN_OUTAGE_S - MIN_ETCD_RETRY_DELAY_S)
     assert classify_store_state(host.state, world.store.now) is StoreConnectionState.FOLLOWING
-    assert host.wake_at == RULES.refresh_s + MIN_OUTAGE_S
-    world.pass_time(FIRST_RETRY_S)
+    assert host.wake_at == RULES.refresh_interval_s + MIN_OUTAGE_S
+    world.pass_time(MIN_ETCD_RETRY_DELAY_S)
     assert classify_store_state(host.state, world.store.now) is StoreConnectionState.DEGRADED
     world.settle()
     assert classify_store_state(host.state, world.store.now) is StoreConnectionState.FOLLOWING

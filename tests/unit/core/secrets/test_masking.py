@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quaestor_actors.core.secrets.masking import Masker, mask_secrets
+from quaestor_actors.core.secrets.masking import SecretMasker, mask_secrets
 from quaestor_actors.core.secrets.secret_values import select_secrets
 
 SECRETS = ("Tr0ub4dor\\x9-Kq", "a b/c+d&e<f>'g\"h%41$i!~*(z", "Pässwört-€-😀-\u00a0-9", "tab\there  and\\nthere")
@@ -168,7 +168,7 @@ def test__variable__is_a_secret_unless_it_is_plainly_harmless():
 @given(st.lists(st.sampled_from([*(bytes([each]) for each in b"\\%&#;'\"uUxd08 .\x1b[m\xff"), b"d83d", b"amp"])))
 def test__any_bytes_around_a_secret__stay_as_they_are(pieces):
     around = b"".join(pieces)
-    masked = Masker(["correct/horse"]).mask_bytes(b"%s zz correct%%2Fhorse zz %s" % (around, around))
+    masked = SecretMasker(["correct/horse"]).mask_bytes(b"%s zz correct%%2Fhorse zz %s" % (around, around))
     assert masked == b"%s zz *** zz %s" % (around, around)
 
 
@@ -176,6 +176,6 @@ def test__any_bytes_around_a_secret__stay_as_they_are(pieces):
 def test__long_line_or_value__takes_no_quadratic_time(unit):
     text = unit * (20_000 // len(unit))
     began = time.process_time()
-    Masker(["correct-horse"]).mask(text)
-    Masker(select_secrets([("X", text)]))
+    SecretMasker(["correct-horse"]).mask(text)
+    SecretMasker(select_secrets([("X", text)]))
     assert time.process_time() - began < 1.5

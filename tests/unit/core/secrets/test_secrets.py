@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quaestor_actors.core.secrets.configuration_masking import is_secret, mask_secrets, mask_secrets_in_change
+from quaestor_actors.core.secrets.configuration_masking import is_secret_name, mask_secrets, mask_secrets_in_change
 
 SECRET = (
     *("PASSWORD", "DB_PASS", "dbPassword", "PGPASSWORD", "MYSQL_PWD", "DB_PW", "API_KEY", "apiKey", "SENTRY_DSN"),
@@ -18,7 +18,7 @@ HARMLESS = (
 
 @pytest.mark.parametrize("name", [*SECRET, *HARMLESS])
 def test__name__tells_whether_its_value_may_be_a_secret(name: str) -> None:
-    assert is_secret(name) == (name in SECRET)
+    assert is_secret_name(name) == (name in SECRET)
 
 
 @pytest.mark.parametrize(

@@ -12,8 +12,8 @@ from quaestor_actors.core.restart import Intensity
 from quaestor_actors.core.states import ActorState
 from quaestor_actors.core.tree import child_actors
 from quaestor_actors.core.tree.child_actors import (
-    ANSWER_DEADLINE_S,
     CARRIER_ENDED_REASON,
+    PING_ANSWER_DEADLINE_S,
     PING_INTERVAL_S,
     ActorDeadlinePassed,
     ChildAnswered,
@@ -24,7 +24,7 @@ from quaestor_actors.core.tree.child_actors import (
     ChildSpec,
     ChildStopped,
     CreateChild,
-    GiveUp,
+    GiveUpSupervision,
     KillChild,
     PingChild,
     ReportAllStopped,
@@ -38,7 +38,12 @@ from quaestor_actors.core.tree.hang_detection import ProcessActivity
 CARRIER = ChildSpec(name="agents", stop_rank=1, stop_deadline_s=5, needs_pings=True)
 CARRIED = tuple(
     ChildSpec(
-        name=name, stop_rank=0, stop_deadline_s=50, max_stop_attempts=3, carrier="agents", restart_rule=RestartRule()
+        name=name,
+        stop_rank=0,
+        stop_deadline_s=50,
+        max_stop_attempts=3,
+        carrier_name="agents",
+        restart_rule=RestartRule(),
     )
     for name in ("one", "two", "three")
 )
@@ -64,7 +69,7 @@ def test__start__the_carrier_comes_first_and_takes_all_at_once() -> None:
 
 
 def test__three_hundred_carried_actors__take_one_start_slot() -> None:
-    many = [ChildSpec(name=f"{n}", stop_rank=0, stop_deadline_s=5, carrier="agents") for n in range(300)]
+    many = [ChildSpec(name=f"{n}", stop_rank=0, stop_deadline_s=5, carrier_name="agents") for n in range(300)]
     others = [ChildSpec(name=name, stop_rank=0, stop_deadline_s=5) for name in ("registry", "balancer")]
     assert len(Story(CARRIER, *many, *others).tell(StartChildren()).created) == 303
 
@@ -81,8 +86,8 @@ def test__end_of_the_carrier__creates_all_again_and_counts_once() -> None:
     story = Story(limit=1).running().ended("agents")
     assert story.created == ["agents", *NAMES]
     assert {story.state.children[name].reason for name in NAMES} == {CARRIER_ENDED_REASON}
-    assert all(story.state.children[name].has_lost_process for name in NAMES)
-    assert not any(isinstance(each, GiveUp) for each in story.effects)
+    assert all(story.state.children[name].was_ended_by_carrier_exit for name in NAMES)
+    assert not any(isinstance(each, GiveUpSupervision) for each in story.effects)
 
 
 def test__carrier_that_backs_off__its_actors_wait_for_it() -> None:
@@ -97,7 +102,7 @@ def test__carrier_is_asked__its_answer_counts() -> None:
     story = Story().running()
     story.tell(ActorDeadlinePassed(), after_s=PING_INTERVAL_S)
     assert story.effects == (PingChild(name="agents"),)
-    story.tell(ChildAnswered(name="agents", incarnation=1), after_s=ANSWER_DEADLINE_S - 1)
+    story.tell(ChildAnswered(name="agents", incarnation=1), after_s=PING_ANSWER_DEADLINE_S - 1)
     story.tell(ActorDeadlinePassed(), after_s=2.0)
     assert story.effects == ()
 
@@ -107,7 +112,7 @@ def test__carrier_does_not_answer__it_is_killed_only_if_its_process_sleeps() -> 
         story = Story().running().tell(ActorDeadlinePassed(), after_s=PING_INTERVAL_S)
         for second in range(6):
             activity = ProcessActivity(cpu_s=second * used_s, is_waiting_for_cpu_or_disk=False)
-            at = ANSWER_DEADLINE_S if second == 0 else 1.0
+            at = PING_ANSWER_DEADLINE_S if second == 0 else 1.0
             story.tell(ActorDeadlinePassed(activities={"agents": activity}), after_s=at)
             if KillChild(name="agents", incarnation=1) in story.effects:
                 break
@@ -211,7 +216,7 @@ class CarrierMachine(RuleBasedStateMachine):
 
     @rule(leftovers=st.sets(st.sampled_from(NAMES)))
     def supervisor_stops(self, leftovers: set[str]) -> None:
-        self.tell(StopChildren(actors_with_leftovers=frozenset(leftovers)))
+        self.tell(StopChildren(actors_with_orphans=frozenset(leftovers)))
 
     @invariant()
     def known_actors_exist(self) -> None:

@@ -20,7 +20,7 @@ from quaestor_actors.core.tree.child_actors import (
     ChildSpec,
     ChildStopped,
     CreateChild,
-    GiveUp,
+    GiveUpSupervision,
     KillChild,
     ReplaceChild,
     ReportAllStopped,
@@ -115,7 +115,7 @@ def test__more_ends_than_the_intensity_allows__give_up_with_a_reason() -> None:
     story = Story(Intensity(limit=2, period_s=10)).running()
     story.ended("agent").ended("balancer").ended("registry")
     (effect,) = story.effects
-    assert isinstance(effect, GiveUp)
+    assert isinstance(effect, GiveUpSupervision)
     assert effect.reason == "registry: its process ended unexpectedly; 3 restarts of actors within 10 s (limit 2)"
 
 

@@ -126,7 +126,7 @@ class SlowMachine:
 def test__hundreds_of_slow_actors__start_a_few_at_a_time_and_none_is_killed(start_s: float, at_once: int) -> None:
     machine = SlowMachine(start_s=start_s)
     machine.tell(StartChildren())
-    assert len(machine.created) == machine.state.start_slots
+    assert len(machine.created) == machine.state.max_concurrent_starts
     machine.run(3600)
     assert {child.state for child in machine.state.children.values()} == {ActorState.RUNNING}
     assert (machine.killed, len(machine.created)) == ([], COUNT)
@@ -157,7 +157,7 @@ def test__hundreds_of_actors_that_stop_slowly__none_is_killed() -> None:
 def test__stop_before_most_are_created__creates_only_those_with_leftover_processes() -> None:
     machine = SlowMachine(start_s=0.2)
     machine.tell(StartChildren())
-    machine.tell(StopChildren(actors_with_leftovers=frozenset({"a3", "a200", "a299"})))
+    machine.tell(StopChildren(actors_with_orphans=frozenset({"a3", "a200", "a299"})))
     machine.run(600)
     assert machine.has_stopped
     assert machine.created == [f"a{n}" for n in range(8)] + ["a200", "a299"]
@@ -187,7 +187,7 @@ def test__actor_in_an_endless_loop__hangs_after_its_allowance_of_processor_time(
         None, ProcessActivity(cpu_s=9.0, is_waiting_for_cpu_or_disk=True), members=0, now=10.0
     )
     assert first is not None
-    limit_s = 9.0 + hang_detection.CPU_ALLOWANCE_S
+    limit_s = 9.0 + hang_detection.MAX_OVERDUE_CPU_S
     assert hang_detection.extend_deadline_unless_hung(
         first, ProcessActivity(cpu_s=limit_s, is_waiting_for_cpu_or_disk=True), members=0, now=11.0
     )
@@ -215,7 +215,7 @@ def judgements_until_it_hangs(*, supervisor_awake: float = 0.0, late_s: float = 
 
 
 def test__actor_that_sleeps__hangs_after_some_seconds_and_later_while_its_supervisor_is_held_up() -> None:
-    assert judgements_until_it_hangs() == 1 + hang_detection.MAX_SLEEP_S
+    assert judgements_until_it_hangs() == 1 + hang_detection.MAX_OVERDUE_SLEEP_S
     assert judgements_until_it_hangs(supervisor_awake=1.0) > 20
     assert judgements_until_it_hangs(late_s=5.0) > 20
 
@@ -224,7 +224,7 @@ def test__actor_that_waits_for_a_processor__does_not_hang() -> None:
     missed = None
     for second in range(100):
         # At the moment of each look it sleeps.
-        activity = ProcessActivity(cpu_s=9.0, queued_s=0.1 * second, is_waiting_for_cpu_or_disk=False)
+        activity = ProcessActivity(cpu_s=9.0, cpu_wait_s=0.1 * second, is_waiting_for_cpu_or_disk=False)
         missed = hang_detection.extend_deadline_unless_hung(missed, activity, members=0, now=10.0 + second)
         assert missed is not None
 
@@ -234,7 +234,9 @@ def test__actor_that_waits_for_a_disk__hangs_only_if_it_never_runs(work_s, hangs
     missed = None
     for second in range(round(hang_detection.MAX_DISK_WAIT_S) + 1):
         assert (missed is None) == (second == 0)
-        activity = ProcessActivity(cpu_s=9.0 + work_s * second, is_waiting_for_cpu_or_disk=True, is_blocked=True)
+        activity = ProcessActivity(
+            cpu_s=9.0 + work_s * second, is_waiting_for_cpu_or_disk=True, is_waiting_for_disk=True
+        )
         missed = hang_detection.extend_deadline_unless_hung(missed, activity, members=0, now=10.0 + second)
     assert (missed is None) == hangs
 
@@ -245,6 +247,6 @@ def test__killed_actor_that_does_not_end__is_abandoned_unless_it_waits_for_a_pro
     story.tell(ActorDeadlinePassed(), after_s=child_actors.READY_DEADLINE_S)
     assert story.effects == (KillChild(name="a", incarnation=1),)
     assert child_actors.list_overdue_children(story.state, story.now + 1.0) == ["a"]
-    activity = ProcessActivity(cpu_s=1.0, is_waiting_for_cpu_or_disk=True, is_blocked=not is_runnable)
+    activity = ProcessActivity(cpu_s=1.0, is_waiting_for_cpu_or_disk=True, is_waiting_for_disk=not is_runnable)
     story.tell(ActorDeadlinePassed(activities={"a": activity}), after_s=1.0)
     assert (child_actors.AbandonChild(name="a", incarnation=1) in story.effects) != is_runnable

@@ -18,11 +18,11 @@ from quaestor_actors.core.spec import (
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.core.tree import readiness
 from quaestor_actors.core.tree.readiness import (
-    STATUS_PERIOD_S,
-    TREE_START_S,
-    AgentsChanged,
+    MIN_STATUS_INTERVAL_S,
+    TREE_START_ALLOWANCE_S,
+    AgentWaitStatesChanged,
     AnnounceReady,
-    BalancerListens,
+    BalancerStarted,
     Effect,
     Event,
     FeedWatchdog,
@@ -41,7 +41,7 @@ SPEC = ClusterSpec(name="test", agents=(WORKER,))
 BALANCED = ClusterSpec(
     name="test", agents=(WORKER, AgentSpec(agent_type=LOAD_BALANCER)), balancer=BalancerSpec(port=5150)
 )
-DEADLINE = TREE_START_S + 8.0
+DEADLINE = TREE_START_ALLOWANCE_S + 8.0
 SERVING, STARTING, FAILED = MemberState.SERVING, MemberState.STARTING, MemberState.FAILED
 
 
@@ -67,7 +67,7 @@ def started(spec: ClusterSpec = SPEC) -> Launcher:
     """Return a launcher that announced the start of its members some time ago."""
     launcher = Launcher(spec)
     launcher.sees(RootAnswered())
-    launcher.sees(BalancerListens())
+    launcher.sees(BalancerStarted())
     assert AnnounceReady(status="2/2 members serving") in launcher.sees(members(SERVING, SERVING))
     launcher.now = 100.0
     return launcher
@@ -85,13 +85,13 @@ def test__balancer__delays_the_start() -> None:
     launcher = Launcher(BALANCED)
     launcher.sees(RootAnswered())
     assert launcher.sees(members(SERVING, SERVING), at=0.1) == []
-    assert launcher.sees(BalancerListens()) == [AnnounceReady(status="2/2 members serving")]
+    assert launcher.sees(BalancerStarted()) == [AnnounceReady(status="2/2 members serving")]
 
 
 def test__balancer_alone__is_ready_when_it_listens() -> None:
     launcher = Launcher(ClusterSpec(name="alone", balancer=BalancerSpec()))
     assert launcher.sees(RootAnswered()) == [NotifyStatus(status="balancer starting")]
-    assert launcher.sees(BalancerListens()) == [AnnounceReady(status="running, without members")]
+    assert launcher.sees(BalancerStarted()) == [AnnounceReady(status="running, without members")]
 
 
 def test__member_that_never_serves__delays_the_start_until_the_deadline_only() -> None:
@@ -123,7 +123,7 @@ def test__no_tree__never_counts_as_started() -> None:
 
 def test__lost_tree__changes_the_status_without_a_second_start() -> None:
     launcher = started()
-    assert launcher.sees(TreeLost(what="root actor")) == [
+    assert launcher.sees(TreeLost(component_name="root actor")) == [
         NotifyStatus(status="the root actor ended unexpectedly: starting the tree again")
     ]
     assert launcher.sees(RootAnswered(), at=102.0) == [NotifyStatus(status="2/2 members serving")]
@@ -134,15 +134,15 @@ def test__status__is_sent_at_most_once_a_period_and_the_last_one_always() -> Non
     assert launcher.sees(members(SERVING, STARTING)) == [NotifyStatus(status="1/2 members serving")]
     assert launcher.sees(members(STARTING, STARTING), at=100.1) == []
     assert launcher.sees(members(FAILED, STARTING), at=100.2) == []
-    assert readiness.find_next_deadline(launcher.state) == 100.0 + STATUS_PERIOD_S
-    assert launcher.sees(TimePassed(), at=100.0 + STATUS_PERIOD_S) == [
+    assert readiness.find_next_deadline(launcher.state) == 100.0 + MIN_STATUS_INTERVAL_S
+    assert launcher.sees(TimePassed(), at=100.0 + MIN_STATUS_INTERVAL_S) == [
         NotifyStatus(status="0/2 members serving, 1 failed")
     ]
 
 
 def test__status_that_changes_back__is_not_sent() -> None:
     launcher = started()
-    launcher.now = launcher.state.sent_at + 0.1
+    launcher.now = launcher.state.status_sent_at + 0.1
     launcher.sees(members(SERVING, STARTING))
     assert launcher.sees(members(SERVING, SERVING)) == []
     assert readiness.find_next_deadline(launcher.state) is None
@@ -185,7 +185,7 @@ def test__no_watchdog__does_not_ask_the_root() -> None:
 STATES = st.dictionaries(st.sampled_from(["Worker/1", "Worker/2", "Other/1"]), st.sampled_from(MemberState))
 EVENTS = st.one_of(
     st.builds(MemberStatesChanged, states=STATES),
-    st.sampled_from([BalancerListens(), RootAnswered(), TimePassed(), TreeLost(what="root actor")]),
+    st.sampled_from([BalancerStarted(), RootAnswered(), TimePassed(), TreeLost(component_name="root actor")]),
 )
 
 
@@ -256,7 +256,7 @@ def waiting_for_db(condition: Condition) -> Launcher:
     )
     launcher = Launcher(ClusterSpec(name="test", agents=agents))
     launcher.sees(RootAnswered())
-    launcher.sees(AgentsChanged(is_waiting={"Proxy": True, "Web": True, "Db": False}))
+    launcher.sees(AgentWaitStatesChanged(is_waiting={"Proxy": True, "Web": True, "Db": False}))
     return launcher
 
 
@@ -270,5 +270,5 @@ def test__members_whose_dependency_was_met__delay_the_start() -> None:
     done = MemberStatesChanged(states={"Db/1": MemberState.STOPPED}, completed_members=frozenset({"Db/1"}))
     assert waiting_for_db(Condition.COMPLETED).sees(done) == []
     launcher = waiting_for_db(Condition.SERVING)
-    launcher.sees(AgentsChanged(is_waiting={"Web": False}))
+    launcher.sees(AgentWaitStatesChanged(is_waiting={"Web": False}))
     assert launcher.sees(MemberStatesChanged(states={"Db/1": FAILED})) == []

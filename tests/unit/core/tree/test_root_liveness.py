@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quaestor_actors.core.tree import root_liveness
-from quaestor_actors.core.tree.root_liveness import CHECK_INTERVAL_S, RootLiveness
+from quaestor_actors.core.tree.root_liveness import LIVENESS_CHECK_INTERVAL_S, RootLiveness
 
 AGENTS = 100
 SILENCE_S = root_liveness.ROOT_TIMEOUT_S
@@ -24,7 +24,7 @@ def test__root_that_sleeps__hangs_after_the_same_time_however_many_agents_there_
     for agents in (0, 3000):
         state = checked(root_liveness.create_root_liveness(agents, 0.0), until=1000.0)
         assert state.has_timed_out
-        assert SILENCE_S <= state.checked_at < SILENCE_S + CHECK_INTERVAL_S
+        assert SILENCE_S <= state.checked_at < SILENCE_S + LIVENESS_CHECK_INTERVAL_S
 
 
 def test__root_that_answers__never_hangs() -> None:
@@ -41,8 +41,8 @@ def test__busy_root__gets_more_time_the_more_agents_it_has() -> None:
     few, many = (
         checked(root_liveness.create_root_liveness(count, 0.0), until=1e6, is_busy=True) for count in (0, AGENTS)
     )
-    assert few.checked_at == pytest.approx(SILENCE_S / root_liveness.BUSY_SHARE, abs=CHECK_INTERVAL_S)
-    assert many.checked_at == pytest.approx(2 * few.checked_at, abs=CHECK_INTERVAL_S)
+    assert few.checked_at == pytest.approx(SILENCE_S / root_liveness.BUSY_TIME_WEIGHT, abs=LIVENESS_CHECK_INTERVAL_S)
+    assert many.checked_at == pytest.approx(2 * few.checked_at, abs=LIVENESS_CHECK_INTERVAL_S)
 
 
 def test__suspended_launcher__does_not_blame_the_root() -> None:

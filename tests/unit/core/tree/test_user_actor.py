@@ -15,7 +15,7 @@ from quaestor_actors.core.hosts.finding import ActorAvailability, ActorProblem
 from quaestor_actors.core.hosts.membership import HostMembership
 from quaestor_actors.core.restart import Intensity, RestartType, Strategy
 from quaestor_actors.core.spec import ActorSpec, AgentSpec, ClusterSpec, HostSpec
-from quaestor_actors.core.states import ActorState, AgentPhase, HostPresence
+from quaestor_actors.core.states import ActorState, AgentPhase, HostConnectionState
 from quaestor_actors.core.tree import cluster_agents
 from quaestor_actors.core.tree.child_actors import ChildActor, ChildSpec
 from quaestor_actors.core.tree.cluster_agents import AgentReport, AgentReported, RestartAgent, StopWholeCluster
@@ -111,10 +111,12 @@ AWAY = ActorAvailability(trouble=ActorProblem.AWAY, reason="it is starting")
 ENDED = ActorAvailability(trouble=ActorProblem.ENDED, reason="it was given up")
 
 
-def hosts(**states: HostPresence) -> HostMembership:
+def hosts(**states: HostConnectionState) -> HostMembership:
     known = membership.create_membership({name: f"{name}:1" for name in ("a1", *states)}, own="a1", now=0.0)
     found = {
-        name: replace(host, state=states.get(name, HostPresence.HERE), reason="" if name == "a1" else "its reason")
+        name: replace(
+            host, state=states.get(name, HostConnectionState.HERE), reason="" if name == "a1" else "its reason"
+        )
         for name, host in known.hosts.items()
     }
     return HostMembership(hosts=found)
@@ -127,7 +129,7 @@ def anywhere(known: HostMembership, **answers: ActorAvailability) -> tuple[str, 
 
 
 def test__anywhere__is_the_first_host_on_which_the_actor_runs() -> None:
-    known = hosts(a2=HostPresence.JOINED, a3=HostPresence.JOINED, a4=HostPresence.LOST)
+    known = hosts(a2=HostConnectionState.JOINED, a3=HostConnectionState.JOINED, a4=HostConnectionState.LOST)
     assert anywhere(known, a2=WORKS, a3=WORKS) == ("a2", None, "")
     assert anywhere(known, a2=AWAY, a3=WORKS) == ("a3", None, "")
     assert anywhere(known, a2=ENDED, a3=AWAY) == ("", ActorProblem.AWAY, "it is starting")
@@ -135,7 +137,7 @@ def test__anywhere__is_the_first_host_on_which_the_actor_runs() -> None:
 
 
 def test__anywhere__unknown_actor__names_the_hosts_that_did_not_answer() -> None:
-    known = hosts(a2=HostPresence.JOINED, a3=HostPresence.LOST)
+    known = hosts(a2=HostConnectionState.JOINED, a3=HostConnectionState.LOST)
     assert anywhere(known, a2=UNKNOWN) == (
         "",
         ActorProblem.LOST,
@@ -144,7 +146,7 @@ def test__anywhere__unknown_actor__names_the_hosts_that_did_not_answer() -> None
     _, trouble, reason = anywhere(known)
     assert trouble is ActorProblem.AWAY
     assert reason.endswith("T; a2 is there, and does not answer (its reason); a3 is lost: its reason")
-    assert anywhere(hosts(a2=HostPresence.JOINED), a2=UNKNOWN)[1:] == (
+    assert anywhere(hosts(a2=HostConnectionState.JOINED), a2=UNKNOWN)[1:] == (
         ActorProblem.UNKNOWN,
         "there is no actor T on any host",
     )
@@ -153,17 +155,17 @@ def test__anywhere__unknown_actor__names_the_hosts_that_did_not_answer() -> None
 @pytest.mark.parametrize(
     ("state", "answer", "trouble"),
     [
-        (HostPresence.JOINED, WORKS, None),
-        (HostPresence.JOINED, UNKNOWN, ActorProblem.UNKNOWN),
-        (HostPresence.JOINED, None, ActorProblem.AWAY),
-        (HostPresence.AWAITED, None, ActorProblem.AWAY),
-        (HostPresence.LOST, None, ActorProblem.LOST),
+        (HostConnectionState.JOINED, WORKS, None),
+        (HostConnectionState.JOINED, UNKNOWN, ActorProblem.UNKNOWN),
+        (HostConnectionState.JOINED, None, ActorProblem.AWAY),
+        (HostConnectionState.AWAITED, None, ActorProblem.AWAY),
+        (HostConnectionState.LOST, None, ActorProblem.LOST),
     ],
 )
 def test__on_one_host__is_its_answer_or_why_there_is_none(
-    state: HostPresence, answer: ActorAvailability | None, trouble: ActorProblem | None
+    state: HostConnectionState, answer: ActorAvailability | None, trouble: ActorProblem | None
 ) -> None:
-    assert finding.find_actor_on_host(hosts(a2=state).hosts["a2"], answer).trouble is trouble
+    assert finding.check_actor_on_host(hosts(a2=state).hosts["a2"], answer).trouble is trouble
 
 
 # Among the agents
@@ -203,7 +205,7 @@ def test__actors_of_other_hosts__are_not_among_the_agents() -> None:
 def test__agent_replaced_by_an_actor_of_its_name__is_called_an_actor() -> None:
     before = cluster_agents.create_cluster_agents(replace(TWO, agents=(AgentSpec(agent_type="T"),), actors=()))
     after, _ = cluster_agents.decide(before, cluster_agents.ClusterReconfigured(spec=TWO), 1.0)
-    assert after.agents["T"].noun == "actor"
+    assert after.agents["T"].kind_label == "actor"
 
 
 # A changed configuration

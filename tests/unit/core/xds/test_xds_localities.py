@@ -6,11 +6,11 @@ import pytest
 from support.xds_clients import ENVOY, GRPC, NODE, member, service
 
 from quaestor_actors.core.xds.localities import (
-    ORCA_LOCALITY,
+    ORCA_LOCALITY_NAME,
     XdsBalancingPolicy,
     XdsEndpoint,
     build_localities,
-    choose_policy,
+    choose_balancing_policy,
 )
 from quaestor_actors.core.xds.names import build_resource_name
 
@@ -30,7 +30,7 @@ def test__unequal_members__get_calls_by_their_weights() -> None:
 
 def test__members_with_orca__are_weighed_by_clients_that_can() -> None:
     members = [member(1, 1.0, reports_orca=True), member(2, 3.0, reports_orca=True), member(3, 1.0)]
-    assert weights(*members) == {ORCA_LOCALITY: 400, "weight-100": 100}
+    assert weights(*members) == {ORCA_LOCALITY_NAME: 400, "weight-100": 100}
     assert {each.weight: len(each.members) for each in build_localities(service(*members), NODE)} == {200: 2, 300: 1}
 
 
@@ -50,7 +50,7 @@ def test__no_members__have_no_localities() -> None:
 
 def test__member_that_counts_no_failures_or_is_restricted__has_a_locality_to_itself() -> None:
     members = member(1, counts_failures=False), member(2, share=0.1, reports_orca=True), member(3, reports_orca=True)
-    assert weights(*members) == {"10.0.0.1:1": 100, "10.0.0.1:2": 10, ORCA_LOCALITY: 100}
+    assert weights(*members) == {"10.0.0.1:1": 100, "10.0.0.1:2": 10, ORCA_LOCALITY_NAME: 100}
 
 
 def test__ejected_member__is_left_out_unless_there_is_no_other() -> None:
@@ -71,13 +71,16 @@ def test__members_on_the_preferred_host__come_first() -> None:
 
 def test__policy__heeds_localities_only_where_it_has_to() -> None:
     equal, unequal = service(member(1), member(2), member(3, share=0)), service(member(1), member(2, share=0.5))
-    assert [choose_policy(each, GRPC) for each in (equal, unequal)] == [
+    assert [choose_balancing_policy(each, GRPC) for each in (equal, unequal)] == [
         XdsBalancingPolicy.LEAST_REQUEST,
         XdsBalancingPolicy.BY_LOCALITY,
     ]
-    assert choose_policy(unequal, ENVOY) is XdsBalancingPolicy.LEAST_REQUEST
-    assert choose_policy(service(member(1), has_orca_members=True), ENVOY) is XdsBalancingPolicy.BY_LOCALITY
-    assert choose_policy(service(affinity_key="user", has_orca_members=True), GRPC) is XdsBalancingPolicy.RING_HASH
+    assert choose_balancing_policy(unequal, ENVOY) is XdsBalancingPolicy.LEAST_REQUEST
+    assert choose_balancing_policy(service(member(1), has_orca_members=True), ENVOY) is XdsBalancingPolicy.BY_LOCALITY
+    assert (
+        choose_balancing_policy(service(affinity_key="user", has_orca_members=True), GRPC)
+        is XdsBalancingPolicy.RING_HASH
+    )
 
 
 @pytest.mark.parametrize(

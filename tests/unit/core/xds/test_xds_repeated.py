@@ -8,10 +8,10 @@ from support.xds_clients import BAD_POLICY, client
 
 from quaestor_actors.core.xds.clients import XdsRejected
 from quaestor_actors.core.xds.new_rejections import (
-    FORGET_AFTER_S,
+    FORGET_REJECTION_AFTER_S,
     MAX_KNOWN_REJECTIONS,
-    MAX_REPORTS_PER_PERIOD,
-    REPORT_PERIOD_S,
+    MAX_NEW_REJECTIONS_PER_PERIOD,
+    REJECTION_RATE_LIMIT_PERIOD_S,
     KnownRejections,
     select_new_rejections,
 )
@@ -30,10 +30,10 @@ def test__repeated_rejection__is_news_once_also_over_another_connection() -> Non
 
 def test__rejection_that_nobody_repeated_for_long__is_news_again() -> None:
     known, _ = select_new_rejections(KnownRejections(), [REJECTED], 0.0)
-    known, _ = select_new_rejections(known, [REJECTED], FORGET_AFTER_S - 1)
-    known, news = select_new_rejections(known, [REJECTED], 2 * FORGET_AFTER_S - 2)
+    known, _ = select_new_rejections(known, [REJECTED], FORGET_REJECTION_AFTER_S - 1)
+    known, news = select_new_rejections(known, [REJECTED], 2 * FORGET_REJECTION_AFTER_S - 2)
     assert news == []
-    assert len(select_new_rejections(known, [REJECTED], 3 * FORGET_AFTER_S)[1]) == 1
+    assert len(select_new_rejections(known, [REJECTED], 3 * FORGET_REJECTION_AFTER_S)[1]) == 1
 
 
 def test__other_client_or_reason__is_news() -> None:
@@ -59,18 +59,22 @@ def test__many_clients_at_once__are_one_piece_of_news() -> None:
 def test__reasons_that_always_differ__are_news_now_and_then() -> None:
     known = KnownRejections()
     counts = []
-    for second in range(int(2 * REPORT_PERIOD_S)):
+    for second in range(int(2 * REJECTION_RATE_LIMIT_PERIOD_S)):
         reason = replace(BAD_POLICY, reason=f"at {second}")
         known, news = select_new_rejections(known, [replace(REJECTED, rejection=reason)], second)
         counts.append(len(news))
-    assert (sum(counts[: int(REPORT_PERIOD_S)]), sum(counts)) == (MAX_REPORTS_PER_PERIOD, 2 * MAX_REPORTS_PER_PERIOD)
+    assert (sum(counts[: int(REJECTION_RATE_LIMIT_PERIOD_S)]), sum(counts)) == (
+        MAX_NEW_REJECTIONS_PER_PERIOD,
+        2 * MAX_NEW_REJECTIONS_PER_PERIOD,
+    )
 
 
 def test__rejection_for_which_there_was_no_room__is_news_when_it_comes_again() -> None:
     others = [
-        replace(REJECTED, rejection=replace(BAD_POLICY, reason=str(number))) for number in range(MAX_REPORTS_PER_PERIOD)
+        replace(REJECTED, rejection=replace(BAD_POLICY, reason=str(number)))
+        for number in range(MAX_NEW_REJECTIONS_PER_PERIOD)
     ]
     known, _ = select_new_rejections(KnownRejections(), others, 0.0)
     known, news = select_new_rejections(known, [REJECTED], 1.0)
     assert news == []
-    assert len(select_new_rejections(known, [REJECTED], REPORT_PERIOD_S + 1)[1]) == 1
+    assert len(select_new_rejections(known, [REJECTED], REJECTION_RATE_LIMIT_PERIOD_S + 1)[1]) == 1

@@ -6,7 +6,7 @@ import pytest
 from unit.core.xds.resource_world import Client, World
 
 from quaestor_actors.core.xds.stream import (
-    MAX_NAMES,
+    MAX_SUBSCRIBED_NAMES,
     DeltaRequest,
     ResourceKind,
     StateOfWorldRequest,
@@ -128,7 +128,7 @@ def test__client_with_everything__gets_only_changes_on_its_next_stream(world: Wo
 
 
 def test__too_many_names__are_refused() -> None:
-    names = [str(number) for number in range(MAX_NAMES + 1)]
+    names = [str(number) for number in range(MAX_SUBSCRIBED_NAMES + 1)]
     with pytest.raises(TooManyNamesError):
         apply_request(XdsStreamState(is_delta=False), StateOfWorldRequest(kind=ResourceKind.ENDPOINTS, names=names))
     stream, _ = apply_request(

@@ -12,7 +12,7 @@ import pytest
 
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.core.process_id import ProcessId
-from quaestor_actors.daemon.launcher.admin_record import AdminRecord
+from quaestor_actors.daemon.launcher.admin_record import ActorSystemAdminPidRecord
 
 pytestmark = pytest.mark.filterwarnings("ignore:This process .* is multi-threaded:DeprecationWarning")
 
@@ -20,7 +20,7 @@ FORK = multiprocessing.get_context("fork")
 DIRECTORY = Path("/nowhere/small")
 
 
-def administrator(record: AdminRecord, answers: Connection, go: Connection | None = None) -> None:
+def administrator(record: ActorSystemAdminPidRecord, answers: Connection, go: Connection | None = None) -> None:
     if go is not None:
         go.recv()
     answers.send(
@@ -28,7 +28,7 @@ def administrator(record: AdminRecord, answers: Connection, go: Connection | Non
     )
 
 
-def run(record: AdminRecord, meanwhile: Callable[[], object] = lambda: None) -> tuple[bool, ProcessId]:
+def run(record: ActorSystemAdminPidRecord, meanwhile: Callable[[], object] = lambda: None) -> tuple[bool, ProcessId]:
     """Fork an administrator that signs in after `meanwhile`; return whether it is expected, and its process."""
     (results, answers), (start, go) = FORK.Pipe(duplex=False), FORK.Pipe(duplex=False)
     process = FORK.Process(target=administrator, args=(record, answers, start))
@@ -41,41 +41,41 @@ def run(record: AdminRecord, meanwhile: Callable[[], object] = lambda: None) -> 
 
 
 def test__expected_administrator__is_known_to_its_launcher() -> None:
-    record = AdminRecord(DIRECTORY)
-    assert record.process is None
+    record = ActorSystemAdminPidRecord(DIRECTORY)
+    assert record.registered_admin is None
     record.expect_next_admin()
     expected, process = run(record)
     assert expected
-    assert record.process == process
+    assert record.registered_admin == process
 
 
 def test__administrator_that_comes_too_late__is_not_expected() -> None:
-    record = AdminRecord(DIRECTORY)
+    record = ActorSystemAdminPidRecord(DIRECTORY)
     record.expect_next_admin()
-    expected, process = run(record, record.dismiss_admin)
+    expected, process = run(record, record.stop_expecting_admin)
     assert not expected
-    assert record.process == process
+    assert record.registered_admin == process
 
 
 def test__administrator_that_was_given_up__is_not_mistaken_for_the_next_one() -> None:
-    record = AdminRecord(DIRECTORY)
+    record = ActorSystemAdminPidRecord(DIRECTORY)
     record.expect_next_admin()
 
     def give_up_and_try_again() -> None:
-        record.dismiss_admin()
+        record.stop_expecting_admin()
         record.expect_next_admin()
 
     expected, _ = run(record, give_up_and_try_again)
     assert not expected
     expected, process = run(record)
     assert expected
-    assert record.process == process
+    assert record.registered_admin == process
 
 
 def test__launcher_that_gives_up__gets_the_process_to_end() -> None:
-    record = AdminRecord(DIRECTORY)
+    record = ActorSystemAdminPidRecord(DIRECTORY)
     record.expect_next_admin()
     _, process = run(record)
-    assert record.dismiss_admin() == process
+    assert record.stop_expecting_admin() == process
     record.expect_next_admin()
-    assert record.process is None
+    assert record.registered_admin is None

@@ -8,7 +8,7 @@ from dataclasses import replace
 from support.agent_story import RULES, Story, by_name
 from unit.daemon.launcher.test_changes import begun, spec
 
-from quaestor_actors.adapters.records.state_file import StateFile
+from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.core.agent.state import MembersReconfigured
 from quaestor_actors.core.agent.trial import TrialStage
 from quaestor_actors.core.changes.verdict import Canary, describe_steps
@@ -40,9 +40,9 @@ def test__history_without_steps__gets_them_from_the_next_launcher(tmp_path):
 def test__state_file_without_a_stage__keeps_its_canary(tmp_path):
     story = Story(replace(RULES, max_surge=1), members=2)
     members = {**story.group.members, "W/1": replace(story.member(), fingerprint="new")}
-    StateFile(path := tmp_path / "W.json").save(replace(story.group, members=members))
+    AgentStateFile(path := tmp_path / "W.json").save(replace(story.group, members=members))
     path.write_text(path.read_text() + GROUP)
-    story.group = StateFile(path).load()
+    story.group = AgentStateFile(path).load()
     old, new = by_name("f1", 2), by_name("new", 2)
     story.feed(
         MembersReconfigured(

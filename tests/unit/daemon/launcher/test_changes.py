@@ -81,14 +81,19 @@ def test__secrets__stay_masked_and_come_back_when_the_runtime_directory_is_remov
 def test__secret_from_before_a_boot__is_a_change_when_it_comes_back(tmp_path: Path) -> None:
     launch_with("tulip", tmp_path, tmp_path / "first-boot")
     changes = launch_with("rose", tmp_path, runtime := tmp_path / "second-boot")
-    take(changes, with_password("tulip"), with_password("rose"), ChangeRequest(by="ann", how="apply"))
+    take(
+        changes,
+        with_password("tulip"),
+        with_password("rose"),
+        ChangeRequest(requested_by="ann", origin_description="apply"),
+    )
     assert shown(changes) == (3, "on_trial", "")
     assert kept_secrets.read_secret_values(runtime) == {"tulip", "rose"}
 
 
 def test__canary__goes_on_with_the_next_launcher__until_it_is_promoted(tmp_path: Path) -> None:
     first = with_good(tmp_path)
-    take(first, spec("2"), spec("1"), ChangeRequest(by="ann", how="apply", canary=ONE))
+    take(first, spec("2"), spec("1"), ChangeRequest(requested_by="ann", origin_description="apply", canary=ONE))
     assert first.apply_verdict(ChangeVerdict(number=2, is_canary=True), spec("2")) is None
     second, running = begun(tmp_path, spec("2"))
     assert (running.digest, second.change) == (spec("2").digest, first.change)
@@ -106,27 +111,27 @@ def test__abort__brings_back_the_last_good_one__and_does_nothing_without_a_trial
     changes = with_good(tmp_path)
     assert changes.abort("ann") is None
     assert shown(changes) == (1, "good", "")
-    take(changes, spec("2"), spec("1"), ChangeRequest(by="ann", how="apply"))
+    take(changes, spec("2"), spec("1"), ChangeRequest(requested_by="ann", origin_description="apply"))
     assert changes.abort("ann") == spec("1")
-    assert changes.difference_reason == "configuration 2 was aborted by ann, and 1 is in force again"
+    assert changes.unapplied_files_reason == "configuration 2 was aborted by ann, and 1 is in force again"
     assert changes.abort("ann") is None
     again, running = begun(tmp_path, spec("2"))
-    assert (running.agents, again.difference_reason) == (spec("1").agents, changes.difference_reason)
+    assert (running.agents, again.unapplied_files_reason) == (spec("1").agents, changes.unapplied_files_reason)
 
 
 def test__pause__waits_until_it_is_aborted(tmp_path: Path) -> None:
     changes = with_good(tmp_path)
     paused = replace(spec("2"), failed_change=FailedChange.PAUSE)
-    take(changes, paused, spec("1"), ChangeRequest(by="ann", how="apply"))
+    take(changes, paused, spec("1"), ChangeRequest(requested_by="ann", origin_description="apply"))
     assert changes.apply_verdict(ChangeVerdict(number=2, error=FAULT), paused) is None
-    assert changes.difference_reason == f"configuration 2 failed, and waits for you: {FAULT}"
+    assert changes.unapplied_files_reason == f"configuration 2 failed, and waits for you: {FAULT}"
     assert changes.abort("ann") == spec("1")
 
 
 def test__manual__files_that_change_after_a_failure__name_the_configuration_in_force(tmp_path: Path) -> None:
     changes = with_good(tmp_path)
-    take(changes, spec("2"), spec("1"), ChangeRequest(by="ann", how="apply"))
+    take(changes, spec("2"), spec("1"), ChangeRequest(requested_by="ann", origin_description="apply"))
     assert changes.apply_verdict(ChangeVerdict(number=2, error=FAULT), spec("2")) == spec("1")
-    assert changes.difference_reason == f"configuration 2 failed, and 1 is in force again: {FAULT}"
+    assert changes.unapplied_files_reason == f"configuration 2 failed, and 1 is in force again: {FAULT}"
     assert changes.must_wait_for_operator(replace(spec("3"), apply_changes=ApplyChanges.MANUAL), is_requested=False)
-    assert changes.difference_reason == "the files have changed since configuration 1, which stays in force"
+    assert changes.unapplied_files_reason == "the files have changed since configuration 1, which stays in force"

@@ -58,7 +58,7 @@ def is_accepted(client: socket.socket) -> bool:
     client.settimeout(20)
     with suppress(ConnectionError):
         handover._send_request(client, ["status"])
-        return client.recv(64).startswith(handover.READY_MESSAGE)
+        return client.recv(64).startswith(handover.LAUNCHER_READY_MESSAGE)
     return False
 
 

@@ -58,7 +58,11 @@ class Machine:
         spec = self.read()
         planned = plan_steps(self.running, spec, {})
         self.changes.put_on_trial(
-            spec, self.running, ChangeRequest(by="ann", how="apply"), planned, is_any_serving=False
+            spec,
+            self.running,
+            ChangeRequest(requested_by="ann", origin_description="apply"),
+            planned,
+            is_any_serving=False,
         )
         self.running = spec
 
@@ -112,7 +116,7 @@ def test__failed_change_of_a_secret__boot_starts_with_the_good_secret(machine: M
     for _ in range(2):
         machine.boot()
         assert (machine.password, machine.results) == ("good-tulip", ["good", "rolled_back"])
-        assert machine.changes.difference_reason == f"configuration 2 failed, and 1 is in force again: {FAULT}"
+        assert machine.changes.unapplied_files_reason == f"configuration 2 failed, and 1 is in force again: {FAULT}"
     assert kept_secrets.read_secret_values(machine.directory / "run") == {"good-tulip", "bad-rose"}
     assert machine.find_on_disk("good-tulip") == {"lasting"}
     assert {stat.S_IMODE(each.stat().st_mode) for each in (machine.lasting, *machine.lasting.iterdir())} == {
@@ -154,7 +158,7 @@ def test__secret_in_memory__is_gone_after_a_boot__and_the_history_says_so(in_mem
         in_memory.boot()
         assert (in_memory.password, in_memory.running.agents[0].arguments) == ("bad-rose", "1")
         assert in_memory.results == ["good", "rolled_back", "on_trial"]
-        assert "in force again" not in in_memory.changes.difference_reason
+        assert "in force again" not in in_memory.changes.unapplied_files_reason
 
 
 def test__way_back_whose_secrets_are_gone__is_another_configuration(in_memory: Machine) -> None:
@@ -163,7 +167,7 @@ def test__way_back_whose_secrets_are_gone__is_another_configuration(in_memory: M
     in_memory.judge(FAULT)
     assert (in_memory.password, in_memory.running.agents[0].arguments) == ("bad-rose", "1")
     assert in_memory.results == ["good", "rolled_back", "on_trial"]
-    assert in_memory.changes.difference_reason == "the files still have configuration 2, which failed"
+    assert in_memory.changes.unapplied_files_reason == "the files still have configuration 2, which failed"
 
 
 def test__manual__env_file_that_comes_after_the_boot__does_not_wait_for_an_operator(in_memory: Machine) -> None:
@@ -186,7 +190,7 @@ def test__launch_that_fails__leaves_the_history_as_it_was(machine: Machine, argu
     machine.judge()
     machine.save("good-tulip", arguments)
     machine.boot()
-    machine.changes.withdraw_launch()
+    machine.changes.discard_launch_history_entry()
     assert machine.results == ["good"]
 
 

@@ -103,7 +103,7 @@ def test__new_specification__is_returned_once(files: Files) -> None:
 
 
 def test__reading_takes_too_long__is_given_up_and_reported(files: Files, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(configuration_source, "READ_DEADLINE_S", 0.0)
+    monkeypatch.setattr(configuration_source, "CONFIG_READ_TIMEOUT_S", 0.0)
     assert files.watch.begin_read("SIGHUP")
     assert files.watch.is_read_finished()
     assert files.watch.finish_read(RUNNING) is None
@@ -113,7 +113,7 @@ def test__reading_takes_too_long__is_given_up_and_reported(files: Files, monkeyp
 
 
 def test__deadline_of_a_reading__wakes_the_launcher(files: Files, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(configuration_source, "READ_DEADLINE_S", -100.0)
+    monkeypatch.setattr(configuration_source, "CONFIG_READ_TIMEOUT_S", -100.0)
     before = files.watch.wake_at
     files.watch.begin_read("SIGHUP")
     after = files.watch.wake_at
@@ -140,9 +140,9 @@ def test__files_change_and_are_read_on_request__are_not_read_a_second_time(
     watch = ConfigurationWatcher(ConfigurationSource(files=(file,), begin_reading=lambda _: Reading()), lambda _: None)
     file.write_text("changed")
     watch.begin_read("asked to read the configuration again")
-    assert not any(watch.has_changed() for _ in range(3))
+    assert not any(watch.have_files_changed() for _ in range(3))
     file.write_text("changed once more")
-    assert any(watch.has_changed() for _ in range(3))
+    assert any(watch.have_files_changed() for _ in range(3))
     watch.cancel()
 
 
@@ -175,4 +175,4 @@ def test__reading_cannot_begin__is_reported(files: Files) -> None:
 def test__no_source__nothing_ever_changes() -> None:
     watch = ConfigurationWatcher(None, lambda _: None)
     assert not watch.begin_read("SIGHUP")
-    assert (watch.wake_at, watch.fds, watch.is_read_finished(), watch.has_changed()) == (None, (), False, False)
+    assert (watch.wake_at, watch.fds, watch.is_read_finished(), watch.have_files_changed()) == (None, (), False, False)

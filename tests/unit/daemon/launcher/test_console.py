@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from quaestor_actors.actors.messages.launcher import TreeChanged
-from quaestor_actors.actors.messages.view import ActorView, AgentView, LocationView, MemberView, RegistryView
+from quaestor_actors.actors.messages.view import ActorView, AgentView, LocationUpdateView, MemberView, RegistryView
 from quaestor_actors.core.changes.plan import ChangePlan, PlanAction
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.daemon.launcher.console import ConsoleLine, LogFormat, create_console
@@ -78,7 +78,7 @@ def test__time__is_rfc_3339_in_utc() -> None:
             "info",
         ),
         (
-            TreeChanged(locations=(LocationView(service="W", address="a:1", state="withheld", detail="gone"),)),
+            TreeChanged(locations=(LocationUpdateView(service="W", address="a:1", state="withheld", detail="gone"),)),
             "location",
             "warning",
         ),
@@ -122,7 +122,9 @@ def test__console__prints_lines_with_the_time() -> None:
     stream = io.StringIO()
     say = create_console(LogFormat.CONSOLE, stream)
     say(ConsoleLine(text="before there is a cluster"))
-    say(ConsoleLine(subject="Worker/1", state="backing_off", text="exited", level=logging.ERROR, facts={"pid": 1}))
+    say(
+        ConsoleLine(subject="Worker/1", state="backing_off", text="exited", level=logging.ERROR, json_fields={"pid": 1})
+    )
     first, second = stream.getvalue().splitlines()
     assert first == "before there is a cluster"
     assert second.partition(" ")[2] == "Worker/1     backing off  exited"

@@ -34,7 +34,7 @@ def test__members_that_must_end__are_ended_and_named(tmp_path: Path) -> None:
     first, second, kept = started(tmp_path, ENDED), started(tmp_path, ENDED, 2), started(tmp_path, KEPT)
     foreign = started(elsewhere, ENDED)
     messages: list[str] = []
-    assert not leftover_members.end_members_after_tree(SPEC, tmp_path, print_line=messages.append)
+    assert not leftover_members.stop_leftover_members(SPEC, tmp_path, print_line=messages.append)
     assert messages == [
         f"stopping members that the tree has left: a b/1 (pid {first.process.pid}), a b/2 (pid {second.process.pid})"
     ]
@@ -43,7 +43,7 @@ def test__members_that_must_end__are_ended_and_named(tmp_path: Path) -> None:
         assert not processes.wait_for_exit(each, timeout_s=0)
         processes.kill(each)
         processes.reap(each)
-    assert not leftover_members.end_members_after_tree(SPEC, tmp_path, print_line=messages.append)
+    assert not leftover_members.stop_leftover_members(SPEC, tmp_path, print_line=messages.append)
     assert len(messages) == 1
 
 
@@ -64,9 +64,9 @@ def test__members_of_agents_that_are_not_configured__are_found_by_name(tmp_path:
 
 
 def test__member_that_ignores_the_stop_signal__is_killed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(leftover_members, "STOP_TIMEOUT_S", 0.2)
+    monkeypatch.setattr(leftover_members, "LEFTOVER_STOP_TIMEOUT_S", 0.2)
     stubborn = replace(ENDED, executable="/bin/sh", arguments="-c 'trap \"\" TERM; echo; while :; do sleep 1; done'")
     member = started(tmp_path, stubborn)
     wait_until((tmp_path / "log").read_text, what="its trap")
-    assert not leftover_members.end_members_after_tree(SPEC, tmp_path, print_line=lambda _: None)
+    assert not leftover_members.stop_leftover_members(SPEC, tmp_path, print_line=lambda _: None)
     assert processes.reap(member).reason == "killed by SIGKILL"

@@ -14,7 +14,7 @@ from quaestor_actors.core.spec import ApiSpec, BalancerSpec, ClusterSpec, DnsSpe
 from quaestor_actors.daemon.launcher.listening_ports import check_ports
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.transport.host_endpoint import HostEndpoint
-from quaestor_actors.transport.settings import LOOPBACK, Interface
+from quaestor_actors.transport.settings import LOOPBACK, NetworkInterface
 
 
 @pytest.fixture
@@ -52,11 +52,13 @@ def test__taken_port_of_http__error_names_it(taken: int, key: str) -> None:
 
 
 def test__port_of_the_actors__must_be_free_and_the_address_ours(taken: int) -> None:
-    foreign = HostEndpoint(name="a2", interface=Interface(address="10.0.0.2"), admin_port=7000)
+    foreign = HostEndpoint(name="a2", interface=NetworkInterface(address="10.0.0.2"), admin_port=7000)
     with pytest.raises(OperationError, match="the address of a2, does not belong to this machine"):
         check_ports(ClusterSpec(name="c"), foreign, 0.0)
-    endpoint = HostEndpoint(name="a1", interface=Interface(), admin_port=taken, peers=("127.0.0.2:1",))
+    endpoint = HostEndpoint(
+        name="a1", interface=NetworkInterface(), admin_port=taken, peer_admin_addresses=("127.0.0.2:1",)
+    )
     with pytest.raises(ConflictError, match=f"the port {taken} of the actors of a1 is taken by pid {os.getpid()}"):
         check_ports(ClusterSpec(name="c"), endpoint, 0.0)
-    free = HostEndpoint(name="a1", interface=Interface(), admin_port=free_port())
+    free = HostEndpoint(name="a1", interface=NetworkInterface(), admin_port=free_port())
     check_ports(ClusterSpec(name="c"), free, 0.0)

@@ -9,8 +9,12 @@ from pathlib import Path
 import pytest
 from thespian.actors import ActorAddress
 
-from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest, ConfigurationWanted
-from quaestor_actors.actors.messages.launcher import ChangeJudged, ConfigurationAction, ReloadRequested
+from quaestor_actors.actors.messages.configuration import (
+    ConfigurationReply,
+    ConfigurationRequest,
+    ForwardConfigurationRequest,
+)
+from quaestor_actors.actors.messages.launcher import ConfigurationAction, ReloadRequested, TrialVerdictReached
 from quaestor_actors.config import load_cluster
 from quaestor_actors.core.changes.verdict import ChangeVerdict
 from quaestor_actors.core.configuration import Configuration
@@ -41,10 +45,10 @@ class Launcher:
         outputs = DeployCallbacks(
             send_to_root=self.sent.append,
             print_line=self.said.append,
-            prepare_spec=list,
+            prepare_host_for_spec=list,
             record_refusal=str,
             on_reload_begun=list,
-            on_unchanged=list,
+            on_reload_without_change=list,
         )
         changes = ConfigurationTracker(folder.with_name(f"{folder.name}-logs"), self.said.append)
         self.deploys = DeployManager(
@@ -74,7 +78,7 @@ class Launcher:
 
     def ask(self, *files: tuple[str, bytes], **more) -> ConfigurationReply:
         request = ConfigurationRequest(request_id="", by="ann on a1", files=files, **more)
-        self.deploys.handle(ConfigurationWanted(request=request, reply_to=ActorAddress(None)))
+        self.deploys.handle(ForwardConfigurationRequest(request=request, reply_to=ActorAddress(None)))
         self.deploys.apply_finished_reads()
         return self.sent[-1].reply
 
@@ -146,10 +150,10 @@ def test__included_files_come__are_written__unless_this_host_has_further_ones(la
 )
 def test__decision__counts_only_for_the_configuration_that_it_names(launcher, step, result):
     launcher.loads = True
-    launcher.deploys.handle(ChangeJudged(verdict=ChangeVerdict(number=launcher.ask(INCLUDING, INCLUDED).number)))
+    launcher.deploys.handle(TrialVerdictReached(verdict=ChangeVerdict(number=launcher.ask(INCLUDING, INCLUDED).number)))
     number = launcher.ask(INCLUDING, (INCLUDED[0], INCLUDED[1].replace(b"a:", b"b:")), canary="1").number
     before = launcher.deploys.changes.view
-    launcher.deploys.handle(ReloadRequested(step=step, by="bob", entry=number - 1))
+    launcher.deploys.handle(ReloadRequested(step=step, requested_by="bob", history_entry_number=number - 1))
     assert (launcher.deploys.changes.view, before.canary) == (before, "1")
-    launcher.deploys.handle(ReloadRequested(step=step, by="bob", entry=number))
+    launcher.deploys.handle(ReloadRequested(step=step, requested_by="bob", history_entry_number=number))
     assert (launcher.deploys.changes.view.result, launcher.deploys.changes.view.canary) == (result, "")

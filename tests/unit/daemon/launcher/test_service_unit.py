@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from quaestor_actors.daemon.launcher.service_unit import build_start_command, find_start_command
+from quaestor_actors.daemon.launcher.service_unit import build_systemctl_start_command, find_systemctl_start_command
 
 SYSTEM = "0::/system.slice/quaestor-demo.service\n"
 OF_USER = "0::/user.slice/user-1000.slice/user@1000.service/app.slice/quaestor-demo.service\n"
@@ -27,9 +27,9 @@ VERSION_1 = "12:pids:/system.slice/quaestor-demo.service\n1:name=systemd:/system
     ],
 )
 def test__launcher__is_the_main_process_of_a_service(groups: str, environ: dict[str, str], command: str | None) -> None:
-    assert build_start_command(groups, environ, 7) == command
+    assert build_systemctl_start_command(groups, environ, 7) == command
 
 
 def test__this_process__is_no_service() -> None:
-    assert find_start_command(os.getpid()) is None
-    assert find_start_command(2**22 + 1) is None, "it does not exist"
+    assert find_systemctl_start_command(os.getpid()) is None
+    assert find_systemctl_start_command(2**22 + 1) is None, "it does not exist"

@@ -13,7 +13,7 @@ from unit.daemon.launcher.small_launcher import DEADLINE_S, launched
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, ShutdownAction
-from quaestor_actors.daemon.launcher.system_log import MAX_BYTES, SystemLog
+from quaestor_actors.daemon.launcher.system_log import MAX_SYSTEM_LOG_BYTES, SystemLog
 
 AGENT = AgentSpec(
     agent_type="Worker",
@@ -39,15 +39,15 @@ def test__log_that_is_removed__is_written_again(tmp_path: Path) -> None:
 def test__log_that_is_too_long__is_rotated(tmp_path: Path) -> None:
     log = tmp_path / "system.log"
     descriptor = os.open(log, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
-    command = ["sh", "-c", f"head -c {MAX_BYTES} /dev/zero; echo; read line; echo new"]
+    command = ["sh", "-c", f"head -c {MAX_SYSTEM_LOG_BYTES} /dev/zero; echo; read line; echo new"]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=descriptor) as actor:
         watched = processes.watch_pid(actor.pid)
         assert watched is not None
-        wait_until(lambda: log.stat().st_size > MAX_BYTES, what="a long log")
+        wait_until(lambda: log.stat().st_size > MAX_SYSTEM_LOG_BYTES, what="a long log")
         messages: list[str] = []
         SystemLog(log, watched.process, messages.append).maintain()
         actor.communicate(b"\n")
     processes.forget(watched)
     os.close(descriptor)
     assert (log.read_text(), messages) == ("new\n", [])
-    assert log.with_name("system.log.1").stat().st_size == MAX_BYTES + 1
+    assert log.with_name("system.log.1").stat().st_size == MAX_SYSTEM_LOG_BYTES + 1

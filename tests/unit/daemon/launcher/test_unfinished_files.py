@@ -26,7 +26,11 @@ from quaestor_actors.daemon.launcher.changes import ConfigurationTracker
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource, ConfigurationWatcher
 from quaestor_actors.daemon.launcher.start_configuration import LaunchCommand, StartConfiguration
 from quaestor_actors.errors import ConfigError, OperationError
-from quaestor_actors.operations.queries.configuration import ConfigurationReader, read_cluster, read_like_launcher
+from quaestor_actors.operations.queries.configuration import (
+    ConfigurationReader,
+    read_cluster_config,
+    read_with_launcher_environment,
+)
 from quaestor_actors.util import mounts
 
 MAIN = """\
@@ -66,7 +70,7 @@ class Pending:
 
 
 def read(directory: Path) -> ClusterSpec:
-    reading = read_cluster(directory)
+    reading = read_cluster_config(directory)
     return replace(reading.spec, origin=reading.configuration)
 
 
@@ -101,7 +105,7 @@ class Site:
     def poll(self) -> ClusterSpec | None:
         """Do what the launcher does for some seconds; return the specification that it gets."""
         for _ in range(3):
-            if self.watch.has_changed():
+            if self.watch.have_files_changed():
                 self.watch.begin_read("saved", is_requested=False)
             if self.watch.is_read_finished() and (spec := self.watch.finish_read(self.running)) is not None:
                 return spec
@@ -113,7 +117,9 @@ class Site:
 
     def run_and_reboot(self) -> None:
         logs = runtime_directory.find_default_log_directory(os.environ, "demo")
-        runtime = runtime_directory.make_private_directory(runtime_directory.find_base_directory(os.environ) / "demo")
+        runtime = runtime_directory.make_private_directory(
+            runtime_directory.find_runtime_base_directory(os.environ) / "demo"
+        )
         changes = ConfigurationTracker(
             logs, print, runtime=runtime, persistent_directory=kept_secrets.find_persistent_directory(os.environ, logs)
         )
@@ -131,14 +137,20 @@ class Site:
 
         directory = self.directory if is_named else None
         launch = LaunchCommand(
-            read_configuration=read_cluster, directory=directory, is_balancer=False, writers=self.writers, warn=warn
+            read_configuration=read_cluster_config,
+            directory=directory,
+            is_balancer=False,
+            writers=self.writers,
+            warn=warn,
         )
         return launch.choose_start_configuration(
-            ConfigurationReader(partial(read_cluster, is_tolerant=True), directory)
+            ConfigurationReader(partial(read_cluster_config, is_tolerant=True), directory)
         )
 
     def is_in_force(self, start: StartConfiguration) -> bool:
-        return self.running.origin is not None and start.reading.configuration.is_equivalent_to(self.running.origin)
+        return self.running.origin is not None and start.loaded_configuration.configuration.is_equivalent_to(
+            self.running.origin
+        )
 
 
 @pytest.fixture
@@ -180,7 +192,9 @@ def test__request__waits_for_the_writer__and_is_still_a_request(site: Site) -> N
 def test__commands__warn_of_an_open_file(site: Site) -> None:
     with (site.directory / INCLUDED).open("w"):
         remarks = (
-            ConfigurationReader(partial(read_like_launcher, read_cluster), site.directory).wait_for_result().remarks
+            ConfigurationReader(partial(read_with_launcher_environment, read_cluster_config), site.directory)
+            .wait_for_result()
+            .remarks
         )
     assert remarks[-1].startswith(f"{site.directory / INCLUDED}: is being written")
 
@@ -211,7 +225,7 @@ def test__removed_file__that_comes_back__is_no_change(site: Site, name: str) -> 
 
 
 def test__removed_file__counts_after_a_while(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(unfinished_files, "REMOVAL_WAIT_S", 0.3)
+    monkeypatch.setattr(unfinished_files, "FILE_REMOVAL_GRACE_S", 0.3)
     (site.directory / INCLUDED).unlink()
     assert "Web" not in list_agents(wait_until(site.poll, what="the removal to count"))
 
@@ -306,11 +320,11 @@ def test__launch__with_changed_files__starts_them(site: Site) -> None:
     site.run_and_reboot()
     site.write(INCLUDED, WEB.replace("Web", "Shop"))
     start = site.launch()
-    assert ("Shop" in list_agents(start.reading.spec), start.refusal) == (True, "")
+    assert ("Shop" in list_agents(start.loaded_configuration.spec), start.refusal) == (True, "")
 
 
 def test__launch__while_a_file_is_written__never_starts_it(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(start_configuration, "WRITER_WAIT_S", 0.0)
+    monkeypatch.setattr(start_configuration, "OPEN_CONFIG_FILE_TIMEOUT_S", 0.0)
     with (site.directory / INCLUDED).open("w") as file:
         with pytest.raises(OperationError, match="is still being written"):
             site.launch()
@@ -328,5 +342,5 @@ def test__launch__waits_for_a_file_that_was_just_removed(site: Site, monkeypatch
     (site.directory / INCLUDED).unlink()
     assert site.is_in_force(site.launch(on_warning=INCLUDED))
     (site.directory / INCLUDED).unlink()
-    monkeypatch.setattr(unfinished_files, "REMOVAL_WAIT_S", 0.0)
-    assert "Web" not in list_agents(site.launch().reading.spec)
+    monkeypatch.setattr(unfinished_files, "FILE_REMOVAL_GRACE_S", 0.0)
+    assert "Web" not in list_agents(site.launch().loaded_configuration.spec)

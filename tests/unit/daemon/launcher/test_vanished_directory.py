@@ -16,7 +16,7 @@ from testbed.waiting import wait_until
 from unit.daemon.launcher.small_launcher import DEADLINE_S, launched
 
 from quaestor_actors.adapters.records import runtime_directory
-from quaestor_actors.adapters.records.state_file import StateFile
+from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, ShutdownAction
 
@@ -73,7 +73,7 @@ def test__folder_of_a_running_cluster__is_restored(tmp_path: Path, damages: Sequ
             assert status(tmp_path) == (0, ""), damage
             assert (run / "small" / "cookie").read_bytes() == cookie
             assert runtime_directory.find_launcher_pid(run / "small") == launcher.process.pid
-            notes = StateFile(run / "small" / "agents" / "Worker.json")
+            notes = AgentStateFile(run / "small" / "agents" / "Worker.json")
             wait_until(lambda notes=notes: notes.load().members, what=f"the supervisor's notes after {damage}")
         take_away(tmp_path / "log")
         launcher.expect("restored after it was missing")

@@ -84,7 +84,7 @@ class Judge:
         """The last good configuration, or one that was launched without a trial, and so has only good programs."""
         latest = self.past.entries[-1]
         is_untried = latest.number in self._untried and latest.result is ConfigurationOutcome.TRIAL
-        return self._draft(latest if is_untried else self.past.last_good or self.past.entries[0])
+        return self._draft(latest if is_untried else self.past.last_good_entry or self.past.entries[0])
 
     @property
     def is_open(self) -> bool:
@@ -324,7 +324,7 @@ class Judge:
         if latest.result is ConfigurationOutcome.TRIAL:
             yield "every change ends", f"configuration {latest.number} is still on trial"
             return
-        named = {(each.number, each.result) for each in (latest, self.past.in_force) if each is not None}
+        named = {(each.number, each.result) for each in (latest, self.past.entry_in_force) if each is not None}
         if status.change is None or (status.change.number, status.change.result) not in named:
             yield "status and history agree", f"{status.change} for {latest.number}, {latest.result}"
         if waiting := [each.to_replace for each in status.agents if each.to_replace and latest.result not in OPEN]:

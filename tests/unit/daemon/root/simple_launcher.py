@@ -23,7 +23,7 @@ from quaestor_actors.daemon.launcher.callbacks import LauncherCallbacks
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
 from quaestor_actors.daemon.launcher.loop import LauncherLoop
 from quaestor_actors.errors import ConfigError
-from quaestor_actors.operations.queries.configuration import ConfigurationReading, read_cluster
+from quaestor_actors.operations.queries.configuration import ConfigurationReading, read_cluster_config
 from quaestor_actors.testing.processes import FakeProcesses
 
 
@@ -59,7 +59,10 @@ class SimpleLauncher:
         self._ports = ports
         self._run: Any = SimpleNamespace(tree=SimpleNamespace(send=send))
         self._report = LauncherCallbacks(
-            on_change=lambda _: None, print_line=say, on_reload=lambda _spec, _plan: None, on_waiting=lambda _: None
+            on_change=lambda _: None,
+            print_line=say,
+            on_reload=lambda _spec, _plan: None,
+            on_shutdown_wait=lambda _: None,
         )
         self._readings: dict[frozenset[tuple[str, bytes]], ConfigurationReading] = {}
         self._writers = FileWriteDetector()
@@ -90,28 +93,28 @@ class SimpleLauncher:
         )
         start = launch.choose_start_configuration(Reader(self._read, self._files))  # type: ignore[arg-type]  # it has `result`
         source = ConfigurationSource(
-            files=start.reading.watched_files,
+            files=start.loaded_configuration.watched_files,
             begin_reading=self._begin_reading,
-            watched_patterns=start.reading.configuration.watched,
+            watched_patterns=start.loaded_configuration.configuration.watched,
             read_at_ns=began_at_ns,
             writers=self._writers,
             refusal=start.refusal,
         )
         self._loop = loop = LauncherLoop(
-            _spec_of(start.reading), environ=self._environ, callbacks=self._report, source=source
+            _spec_of(start.loaded_configuration), environ=self._environ, callbacks=self._report, source=source
         )
-        loop._host.directories.create()
-        loop._trees._current_run, self._deploys = self._run, loop._deploys
+        loop._host_setup.directories.create()
+        loop._tree_runner._current_run, self._deploys = self._run, loop._deploys
         self._deploys._ports = self._ports
         self._deploys.choose_start_spec(running_agents)
-        self._deploys.edit_specs(scale_file.load_scaling(loop._host.directories.runtime))
+        self._deploys.transform_specs(scale_file.load_scaling(loop._host_setup.directories.runtime))
         self.is_running = True
 
     def start_root(self) -> StartRoot:
         """Return the first message to the next root."""
-        self._loop._trees._incarnation += 1
+        self._loop._tree_runner._incarnation += 1
         self._deploys.reset_for_new_root()
-        return self._loop._trees.build_start_message(self._deploys)
+        return self._loop._tree_runner.build_start_message(self._deploys)
 
     def handle(self, message: object) -> None:
         self._loop._handle_message(message)
@@ -119,7 +122,7 @@ class SimpleLauncher:
     @property
     def wake_at(self) -> float | None:
         """When `tick` is due."""
-        return 0.0 if self._deploys.fds else self._deploys.files.wake_at
+        return 0.0 if self._deploys.fds else self._deploys.config_watcher.wake_at
 
     def tick(self) -> None:
         self._deploys.tick()
@@ -138,7 +141,7 @@ class SimpleLauncher:
         """Read files of the same content only once: that would take a third of the test's time."""
         files = previous.files if previous else {str(path): path.read_bytes() for path in directory.iterdir()}
         if (key := frozenset(files.items())) not in self._readings:
-            self._readings[key] = read_cluster(
+            self._readings[key] = read_cluster_config(
                 directory, environ=self._environ, previous=previous, is_tolerant=is_tolerant
             )
         return self._readings[key]

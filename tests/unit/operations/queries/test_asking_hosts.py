@@ -71,7 +71,7 @@ def test__cluster_that_ends_meanwhile__is_not_waited_for_until_the_time_is_over(
     directory, tree = find_running_cluster(None), commanded.tree
 
     def end() -> None:
-        (directory / runtime_directory.SYSTEM_FILE_NAME).unlink()
+        (directory / runtime_directory.ACTOR_SYSTEM_FILE_NAME).unlink()
         tree.hang(tree.process_of_actor("root"))
 
     commanded.happens = [end]

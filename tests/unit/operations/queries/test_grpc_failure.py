@@ -6,14 +6,14 @@ import grpc
 import pytest
 
 from quaestor_actors.operations.queries.grpc_failure import explain_rpc_error
-from quaestor_actors.operations.queries.server_access import ConnectionOptions
+from quaestor_actors.operations.queries.server_access import GrpcConnectionOptions
 
-PLAIN = ConnectionOptions(timeout_s=5.0)
-TLS = ConnectionOptions(timeout_s=5.0, use_tls=True)
-LOGIN = ConnectionOptions(timeout_s=5.0, use_tls=True, client_certificate="c.pem")
+PLAIN = GrpcConnectionOptions(timeout_s=5.0)
+TLS = GrpcConnectionOptions(timeout_s=5.0, use_tls=True)
+LOGIN = GrpcConnectionOptions(timeout_s=5.0, use_tls=True, client_certificate="c.pem")
 
 
-def said(code: grpc.StatusCode, details: str | None, access: ConnectionOptions = PLAIN) -> str:
+def said(code: grpc.StatusCode, details: str | None, access: GrpcConnectionOptions = PLAIN) -> str:
     """Return the message about a failed call."""
     error = grpc.aio.AioRpcError(code, grpc.aio.Metadata(), grpc.aio.Metadata(), details=details)
     sentence = explain_rpc_error(error, address="a:1", access=access, service="some.Service")
@@ -69,7 +69,7 @@ def said(code: grpc.StatusCode, details: str | None, access: ConnectionOptions =
         ),
     ],
 )
-def test__no_connection__names_cause_and_remedy(details: str, access: ConnectionOptions, sentence: str) -> None:
+def test__no_connection__names_cause_and_remedy(details: str, access: GrpcConnectionOptions, sentence: str) -> None:
     assert said(grpc.StatusCode.UNAVAILABLE, details, access) == f"no connection to a:1: {sentence}"
 
 

@@ -19,8 +19,8 @@ from quaestor_actors.core.store import (
     StoreUnavailableError,
     WatchBatch,
 )
-from quaestor_actors.operations.queries.registry_watch import StoreWatch
-from quaestor_actors.operations.views.registry import EntryChange, format_location
+from quaestor_actors.operations.queries.registry_watch import EtcdRegistryWatcher
+from quaestor_actors.operations.views.registry import RegistryEntryChange, format_location
 
 Part = WatchBatch | StoreError
 
@@ -54,12 +54,12 @@ def follow(store: ScriptedStore) -> list[str]:
     """Return the shown changes and the messages until the store refuses, which ends each script."""
     told: list[str] = []
 
-    def show(changes: Sequence[EntryChange]) -> None:
+    def show(changes: Sequence[RegistryEntryChange]) -> None:
         told.extend(f"{change.kind} {format_location(change.entry.location)}" for change in changes)
 
     async def run() -> None:
         as_store: Store = store  # type: ignore[assignment]  # only what a watch uses
-        await StoreWatch(as_store, print_changes=show, report=told.append).run({})
+        await EtcdRegistryWatcher(as_store, print_changes=show, report=told.append).run({})
 
     with pytest.raises(StoreDeniedError):
         asyncio.run(run())

@@ -10,12 +10,12 @@ from support.listings import NOW, SHOWN, member
 from quaestor_actors.actors.messages.view import AgentView, ConfigurationView, HostView, LoadView, MemberView, TreeView
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.operations.views.canary import (
-    CanarySide,
-    build_canary_sides,
-    build_side_documents,
-    format_side_table,
+    CanaryCohort,
+    build_canary_cohorts,
+    build_cohort_documents,
+    format_cohort_table,
 )
-from quaestor_actors.operations.views.changes import format_change_lines
+from quaestor_actors.operations.views.changes import format_config_change_lines
 from quaestor_actors.operations.views.explain import MemberExplanation, build_explain_listing
 from quaestor_actors.operations.views.listing import OutputFormat, render_listing
 from quaestor_actors.operations.views.status import ClusterStatus, build_status_listing
@@ -63,12 +63,15 @@ DECIDE = "`quaestor promote` gives it to all, `quaestor abort` brings back 2"
 def test__last_configuration__has_a_line_unless_it_is_in_force(
     change: ConfigurationView | None, agent: AgentView, line: str
 ) -> None:
-    assert format_change_lines(change, [agent], NOW) == ([line] if line else [])
+    assert format_config_change_lines(change, [agent], NOW) == ([line] if line else [])
 
 
 def test__files_with_faults__are_told_instead_of_a_failure_before_them() -> None:
-    assert format_change_lines(ROLLED_BACK, [CALM], NOW, FAULTS) == [REFUSED]
-    assert format_change_lines(TRIAL, [CHANGING], NOW, FAULTS) == [f"configuration 3 is on trial {HAS_IT}", REFUSED]
+    assert format_config_change_lines(ROLLED_BACK, [CALM], NOW, FAULTS) == [REFUSED]
+    assert format_config_change_lines(TRIAL, [CHANGING], NOW, FAULTS) == [
+        f"configuration 3 is on trial {HAS_IT}",
+        REFUSED,
+    ]
 
 
 def tree(change: ConfigurationView, agent: AgentView, *members: MemberView) -> TreeView:
@@ -157,8 +160,8 @@ def test__canary__both_sides__have_what_has_happened_with_their_configuration() 
         event(4, "starting", "added to the configuration", restarts=0),
     ]
     loads = [LoadView(service="Worker", address=f"localhost:{5160 + n}", standing="", load=n / 8) for n in (1, 2, 4)]
-    found = build_canary_sides({"": tree(CANARY, CHANGING, *members)}, {"": events}, {"": loads})
-    old = CanarySide(
+    found = build_canary_cohorts({"": tree(CANARY, CHANGING, *members)}, {"": events}, {"": loads})
+    old = CanaryCohort(
         agent="Worker",
         host="",
         configuration_number=2,
@@ -182,19 +185,19 @@ def test__canary__both_sides__have_what_has_happened_with_their_configuration() 
         error_rate=0.4,
     )
     assert found == [old, new]
-    assert format_side_table(found, 90) == [
+    assert format_cohort_table(found, 90) == [
         "CONFIGURATION  SERVING  FAILURES  RESTARTS  LOAD  ERRORS  MEMBERS",
         "2              2/3      1         0         0.38  2.5%    Worker/2, Worker/3 and Worker/4",
         "3 canary       1/1      1         2         0.12  40%     Worker/1",
     ]
-    assert [each["configuration"] for each in build_side_documents(found)] == [2, 3]
+    assert [each["configuration"] for each in build_cohort_documents(found)] == [2, 3]
 
 
 def test__canary__successor_that_still_proves_itself__is_no_restart_of_the_member() -> None:
     events = [event(1, "successor starting", "its configuration changed")]
-    old, new = build_canary_sides({"": tree(CANARY, CHANGING, member(1))}, {"": events}, {})
+    old, new = build_canary_cohorts({"": tree(CANARY, CHANGING, member(1))}, {"": events}, {})
     assert (old.restarts, old.load, new.members) == (0, None, ())
-    assert format_side_table([old, new], None)[2].split() == [
+    assert format_cohort_table([old, new], None)[2].split() == [
         "3",
         "canary",
         "0/0",
@@ -210,10 +213,11 @@ def test__canary__successor_that_still_proves_itself__is_no_restart_of_the_membe
 
 def test__canary__agents_that_it_does_not_change__are_left_out() -> None:
     assert (
-        build_canary_sides({"a1": tree(CANARY, CALM, member(1)), "a2": tree(TRIAL, CHANGING, member(1))}, {}, {}) == []
+        build_canary_cohorts({"a1": tree(CANARY, CALM, member(1)), "a2": tree(TRIAL, CHANGING, member(1))}, {}, {})
+        == []
     )
 
 
 def test__files_change_during_a_canary__have_a_line_of_their_own():
     differs = "the files have changed since configuration 3"
-    assert format_change_lines(replace(CANARY, differs=differs), [CHANGING], NOW)[1:] == [f"{differs}; {RETRY}"]
+    assert format_config_change_lines(replace(CANARY, differs=differs), [CHANGING], NOW)[1:] == [f"{differs}; {RETRY}"]

@@ -18,7 +18,7 @@ from quaestor_actors.operations.views.documents import listings, status
 from quaestor_actors.web import documents as api
 
 TYPES_BY_SCHEMA = {
-    "change": [api.ChangeDocument],
+    "change": [api.ChangeResultDocument],
     "discover": [listings.DiscoverDocument],
     "doctor": [listings.DoctorDocument],
     "events": [listings.EventsDocument],
@@ -35,7 +35,7 @@ TYPES_BY_SCHEMA = {
     "registry-watch": [listings.RegistryChangeDocument],
     "status": [status.StatusDocument],
     "top": [status.TopDocument],
-    "usage": [api.UsageDocument],
+    "usage": [api.UsageHistoryDocument],
     "version": [listings.VersionsDocument],
     "xds": [listings.XdsDocument],
 }
@@ -72,10 +72,10 @@ def test__each_key_of_a_type__is_in_its_schema(name: str) -> None:
         (view.RegistryView, status.RegistryDocument, set()),
         (view.ConfigurationView, status.ConfigurationDocument, set()),
         (view.CoordinationView, status.CoordinationDocument, set()),
-        (view.PlaceView, status.PlaceDocument, set()),
-        (view.RejectionView, listings.RejectionDocument, set()),
+        (view.PlaceView, status.FloatingPlacementDocument, set()),
+        (view.RejectionView, listings.XdsRejectionDocument, set()),
         (Event, listings.EventDocument, set()),
-        (Finding, listings.FindingDocument, set()),
+        (Finding, listings.DoctorFindingDocument, set()),
         (LeaseOwner, listings.LeaseOwnerDocument, set()),
     ],
 )

@@ -14,13 +14,18 @@ from support.listings import EXPLAINED, MEASURED, NOW, ON_HOSTS, SERVICE, TROUBL
 from quaestor_actors.actors.messages.view import LoadView, add_error_rates, describe_error_rate
 from quaestor_actors.core.balancing.ejection import CallCounts, Ejection
 from quaestor_actors.operations.views.explain import build_explain_listing
-from quaestor_actors.operations.views.explain_service import build_service_listing
-from quaestor_actors.operations.views.listing import OutputFormat, OutputListing, render_listing, resolve_document
+from quaestor_actors.operations.views.explain_service import build_service_explain_listing
+from quaestor_actors.operations.views.listing import (
+    OutputFormat,
+    OutputListing,
+    render_listing,
+    resolve_listing_document,
+)
 from quaestor_actors.operations.views.status import ClusterStatus, build_status_listing, list_problems, with_loads
 from quaestor_actors.operations.views.top import build_top_listing
 
 SCHEMAS = Path(__file__).parents[4] / "docs" / "schemas"
-REASON = Ejection(since=0, own_calls=CallCounts(10, 9), sibling_calls=CallCounts(40, 0)).reason
+REASON = Ejection(since=0, member_calls=CallCounts(10, 9), sibling_calls=CallCounts(40, 0)).reason
 WELL = replace(load_view(5161, 0.5), error_rate=0.0)
 EJECTED = replace(load_view(5162, 0.0), error_rate=0.9, ejected_at=NOW - 3, ejection=REASON)
 HEALTHY = replace(TROUBLED, tree=replace(TROUBLED.tree, members=(member(1), member(2))))
@@ -31,7 +36,7 @@ def shown(*loads: LoadView) -> ClusterStatus:
 
 
 def checked(listing: OutputListing[Any], schema: str) -> Any:
-    document = json.loads(json.dumps(resolve_document(listing)))
+    document = json.loads(json.dumps(resolve_listing_document(listing)))
     jsonschema.validate(document, json.loads((SCHEMAS / f"{schema}.json").read_text()))
     return document
 
@@ -104,7 +109,9 @@ def test__explain__member_and_agent__have_the_rate_the_reason_and_a_remedy() -> 
 
 def test__explain__service__has_ejected_locations_first() -> None:
     address = SERVICE.entries[1].location.address
-    found = build_service_listing(replace(SERVICE, loads={**SERVICE.loads, address: replace(EJECTED, address=address)}))
+    found = build_service_explain_listing(
+        replace(SERVICE, loads={**SERVICE.loads, address: replace(EJECTED, address=address)})
+    )
     first = render_listing(found, OutputFormat.TABLE).splitlines()[1]
     assert first.startswith(f"  locations   {address} ")
     assert first.endswith(f": ejected, load 0.00, errors 90%: {REASON}")

@@ -21,7 +21,7 @@ from quaestor_actors.operations.views.next_step import describe_next_step
 GOLDEN = Path(__file__).with_name("golden")
 AGENT = replace(EXPLAINED, member=None, output=(), output_path=None, events=tuple(reversed(EVENTS)))
 ELSEWHERE = replace(EXPLAINED, host=ON_HOSTS.hosts[2])
-REJECTED = replace(EXPLAINED, rejecting_clients=4 * XDS_CLIENTS[:1])
+REJECTED = replace(EXPLAINED, rejecting_xds_clients=4 * XDS_CLIENTS[:1])
 BOTH = {"explain": EXPLAINED, "explain-agent": AGENT, "explain-elsewhere": ELSEWHERE, "explain-rejected": REJECTED}
 
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from quaestor_actors.actors.messages.view import HostView, TreeView
-from quaestor_actors.operations.views.status import APPLY_ADVICE, describe_host_differences
+from quaestor_actors.operations.views.status import CONFIG_MISMATCH_ADVICE, describe_host_differences
 
 
 def host(name: str, configuration: str = "c1", version: str = "0.1.0", *scaled: str) -> HostView:
@@ -29,12 +29,18 @@ def host(name: str, configuration: str = "c1", version: str = "0.1.0", *scaled: 
     [
         ([], ()),
         ([host("a1"), host("a2"), host("a3")], ()),
-        ([host("a1"), host("a2", "c2"), host("a3")], (f"a2 has another configuration than a1 and a3: {APPLY_ADVICE}",)),
-        ([host("a1", "c2"), host("a2"), host("a3")], (f"a1 has another configuration than a2 and a3: {APPLY_ADVICE}",)),
-        ([host("a1"), host("a2", "c2")], (f"a1 and a2 have different configurations: {APPLY_ADVICE}",)),
+        (
+            [host("a1"), host("a2", "c2"), host("a3")],
+            (f"a2 has another configuration than a1 and a3: {CONFIG_MISMATCH_ADVICE}",),
+        ),
+        (
+            [host("a1", "c2"), host("a2"), host("a3")],
+            (f"a1 has another configuration than a2 and a3: {CONFIG_MISMATCH_ADVICE}",),
+        ),
+        ([host("a1"), host("a2", "c2")], (f"a1 and a2 have different configurations: {CONFIG_MISMATCH_ADVICE}",)),
         (
             [host("a1"), host("a2", "c2"), host("a3"), host("a4", "c2"), host("a5")],
-            (f"a2 and a4 have another configuration than a1, a3 and a5: {APPLY_ADVICE}",),
+            (f"a2 and a4 have another configuration than a1, a3 and a5: {CONFIG_MISMATCH_ADVICE}",),
         ),
         (
             [host("a1"), host("a2", "c1", "0.2.0"), host("a3")],

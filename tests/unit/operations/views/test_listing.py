@@ -12,25 +12,28 @@ from support.profiles import examples
 from quaestor_actors.operations.views.listing import (
     Colour,
     Column,
-    TableTier,
+    TableDetailLevel,
     choose_state_colour,
     render_line,
     render_table,
     render_tsv,
     render_wide_table,
 )
-from quaestor_actors.operations.views.text import escape_unprintable, measure_width, truncate
+from quaestor_actors.operations.views.text import escape_unprintable, measure_display_width, truncate
 
 Row = tuple[str, str, str]
 
 COLUMNS: tuple[Column[Row], ...] = (
     Column(title="NAME", text=lambda row: row[0]),
     Column(
-        title="STATE", text=lambda row: row[1], colour=lambda row: choose_state_colour(row[1]), tier=TableTier.CONDENSED
+        title="STATE",
+        text=lambda row: row[1],
+        colour=lambda row: choose_state_colour(row[1]),
+        min_detail_level=TableDetailLevel.CONDENSED,
     ),
-    Column(title="EXTRA", text=lambda _: "more", tier=TableTier.FULL),
-    Column(title="RARE", text=lambda _: "much more", tier=TableTier.WIDE),
-    Column(title="WHY", text=lambda row: row[2], is_flexible=True),
+    Column(title="EXTRA", text=lambda _: "more", min_detail_level=TableDetailLevel.FULL),
+    Column(title="RARE", text=lambda _: "much more", min_detail_level=TableDetailLevel.WIDE),
+    Column(title="WHY", text=lambda row: row[2], has_flexible_width=True),
 )
 ROWS: tuple[Row, ...] = (("a", "serving", "because it was started"), ("bb", "failed", "x"))
 
@@ -66,7 +69,7 @@ def test__tiers__largest_one_with_room_for_the_reason(width: int, header: str) -
 
 def test__flexible_column__is_cut_with_an_ellipsis() -> None:
     assert at(38)[1] == "a     serving  more   because it was …"
-    assert measure_width(at(38)[1]) <= 38
+    assert measure_display_width(at(38)[1]) <= 38
 
 
 def test__very_narrow__the_first_columns_remain() -> None:
@@ -88,7 +91,7 @@ def test__without_rows__only_tsv_has_a_header() -> None:
 
 
 def test__column_without_information__is_omitted_only_from_the_table() -> None:
-    silent: Column[Row] = Column(title="SCOPE", text=lambda row: row[2], is_informative=lambda row: bool(row[2]))
+    silent: Column[Row] = Column(title="SCOPE", text=lambda row: row[2], has_content_to_show=lambda row: bool(row[2]))
     columns = (COLUMNS[0], silent)
     assert render_table(columns, (("a", "", ""),), width=None, has_colours=False) == ["NAME", "a"]
     assert render_table(columns, (("a", "", ""), ("b", "", "x")), width=None, has_colours=False)[0] == "NAME  SCOPE"
@@ -159,7 +162,7 @@ def test__tsv__escapes_tabs_line_ends_and_backslashes() -> None:
 @settings(max_examples=examples(200))
 def test__any_rows__lines_fit_the_terminal_and_are_printable(rows: list[Row], width: int) -> None:
     for line in render_table(COLUMNS, rows, width=width, has_colours=False):
-        assert measure_width(line) <= width
+        assert measure_display_width(line) <= width
         assert line.isprintable()
 
 

@@ -13,10 +13,10 @@ from quaestor_actors.core.diagnosis.remedies import suggest_remedy
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.operations.views.events import format_event_reason
 from quaestor_actors.operations.views.folding import count_repeated_tail_lines
-from quaestor_actors.operations.views.next_step import describe_state_reason, list_advice
+from quaestor_actors.operations.views.next_step import describe_state_reason, list_troubleshooting_advice
 from quaestor_actors.operations.views.problems import find_member_problems, format_problem_lines, wrap_text
 from quaestor_actors.operations.views.status import format_recent_failures, list_problems
-from quaestor_actors.operations.views.text import format_clock_time, measure_width
+from quaestor_actors.operations.views.text import format_clock_time, measure_display_width
 
 WORKER = AgentView(agent="Worker", phase="running", reason="", waits_for=())
 AT, SINCE = format_clock_time(NOW - 9), format_clock_time(NOW - 60)
@@ -116,7 +116,7 @@ def test__long_list__names_the_marked_members_again() -> None:
 def test__many_members_with_one_cause__are_one_trouble() -> None:
     members = [failed(number, last_failure=f"port {5160 + number} is taken by pid 7") for number in range(1, 301)]
     (trouble,) = find_member_problems(members, [WORKER])
-    assert trouble.names == "Worker/1, Worker/2, Worker/3 and 297 more"
+    assert trouble.member_names_text == "Worker/1, Worker/2, Worker/3 and 297 more"
 
 
 def test__many_causes__some_are_counted() -> None:
@@ -125,12 +125,12 @@ def test__many_causes__some_are_counted() -> None:
 
 
 def test__several_hosts__members_have_their_host_and_silent_hosts_none() -> None:
-    assert [each.names for each in list_problems(ON_HOSTS)] == ["Worker/2@a1", "Worker/2@a2", "Worker/3@a2"]
+    assert [each.member_names_text for each in list_problems(ON_HOSTS)] == ["Worker/2@a1", "Worker/2@a2", "Worker/3@a2"]
 
 
 def test__hostile_reason__is_escaped_and_fits() -> None:
     lines = shown(*(each for each in TROUBLED.tree.members if each.member == "Worker/2"), width=40)
-    assert all(line.isprintable() and measure_width(line) < 40 for line in lines)
+    assert all(line.isprintable() and measure_display_width(line) < 40 for line in lines)
 
 
 def test__wrapped__without_a_width_is_one_line() -> None:
@@ -139,11 +139,11 @@ def test__wrapped__without_a_width_is_one_line() -> None:
 
 def test__advice__after_a_failure_that_is_over__has_the_remedy_and_the_log() -> None:
     back = member(1, failures=0, failed_at=NOW - 60, last_failure="killed for memory when it had 812 MB; (SIGKILL)")
-    assert list_advice(back, WORKER, NOW) == [
+    assert list_troubleshooting_advice(back, WORKER, NOW) == [
         f"it serves again; if it fails once more: {suggest_remedy('MemoryError', 'Worker')}",
         "see everything that it has written: quaestor logs Worker/1",
     ]
-    assert list_advice(back, WORKER, NOW + 3600) == []
+    assert list_troubleshooting_advice(back, WORKER, NOW + 3600) == []
 
 
 @pytest.mark.parametrize(
@@ -195,14 +195,16 @@ def test__repeated_output__is_found(lines: str, expected: int) -> None:
 def test__order__members_that_serve_again_come_last() -> None:
     back = [failed(number, "serving") for number in (1, 2)]
     found = find_member_problems([*back, failed(3, last_failure="no answer within 5 s")], [WORKER])
-    assert [each.names for each in found] == ["Worker/3", "Worker/1 and Worker/2"]
+    assert [each.member_names_text for each in found] == ["Worker/3", "Worker/1 and Worker/2"]
     assert "  what to do" not in "\n".join(format_problem_lines(found[1:], 80))
 
 
 def test__member_of_a_waiting_agent__names_the_other_agent() -> None:
     waiting = replace(WORKER, waits_for=("Store (serving)",))
     assert describe_state_reason(member(1, "pending"), waiting) == "waits for Store (serving)"
-    assert list_advice(member(1, "pending"), waiting, NOW) == ["see why Store is not ready: quaestor explain Store"]
+    assert list_troubleshooting_advice(member(1, "pending"), waiting, NOW) == [
+        "see why Store is not ready: quaestor explain Store"
+    ]
 
 
 @pytest.mark.parametrize(

@@ -12,18 +12,18 @@ from quaestor_actors.core.location import Location
 from quaestor_actors.core.registry.owner_record import LeaseOwner
 from quaestor_actors.operations.views.listing import OutputFormat, render_listing
 from quaestor_actors.operations.views.registry import (
-    ChangeKind,
-    EntryChange,
+    RegistryChangeKind,
     RegistryContents,
     RegistryEntry,
+    RegistryEntryChange,
     RemainingLease,
     build_registry_listing,
-    convert_registration_view,
     describe_foreign_keys,
     diff_entries,
-    format_change,
-    format_change_as_json,
+    format_registry_change,
+    format_registry_change_as_json,
     sort_entries,
+    to_registry_entry,
 )
 from quaestor_actors.operations.views.text import escape_unprintable
 
@@ -48,7 +48,7 @@ def entry(host: str, port: int = 5161, *, owner: str = "unknown", **location: ob
 KEPT = RegistryEntry(
     location=Location(service_name="Worker", host_name="10.0.0.8", port=5161),
     owner="hello on a1",
-    record=HELLO,
+    owner_record=HELLO,
     lease=RemainingLease(lease=0x7B, left_s=7.31, ttl_s=10.0),
 )
 
@@ -81,12 +81,10 @@ def test__table__of_a_running_cluster__shows_known_leases() -> None:
     other = RegistrationView(
         scope="", service="Worker", host="b", port=1, use_tls=False, owner="other on b1", lease_left_s=4.0
     )
-    assert contents_text(contents(convert_registration_view(view), has_leases=False)) == (
+    assert contents_text(contents(to_registry_entry(view), has_leases=False)) == (
         "SERVICE  ADDRESS  OWNER\nWorker   a:1      Worker of hello"
     )
-    assert contents_text(
-        contents(convert_registration_view(view), convert_registration_view(other), has_leases=False)
-    ) == (
+    assert contents_text(contents(to_registry_entry(view), to_registry_entry(other), has_leases=False)) == (
         "SERVICE  ADDRESS  OWNER            LEASE\n"
         "Worker   a:1      Worker of hello  -\n"
         "Worker   b:1      other on b1      4s left"
@@ -139,7 +137,7 @@ def test__hostile_keys__are_escaped() -> None:
     hostile = entry("a\nb", service_name="\x1b[2JWorker", scope="\x9b1m", owner="me\x07")
     for text in (
         contents_text(contents(hostile)),
-        format_change(EntryChange(kind=ChangeKind.ADDED, entry=hostile), AT),
+        format_registry_change(RegistryEntryChange(kind=RegistryChangeKind.ADDED, entry=hostile), AT),
         describe_foreign_keys(("services/\x1b]0;x\x07",)),
     ):
         assert all(line.isprintable() for line in text.splitlines())
@@ -150,22 +148,22 @@ def test__hostile_keys__are_escaped() -> None:
 @pytest.mark.parametrize(
     ("kind", "text"),
     [
-        (ChangeKind.ADDED, "11:15:03 + Worker at 10.0.0.8:5161 by hello on a1"),
-        (ChangeKind.REMOVED, "11:15:03 - Worker at 10.0.0.8:5161 by hello on a1"),
-        (ChangeKind.CHANGED, "11:15:03 ~ Worker at 10.0.0.8:5161 by hello on a1"),
+        (RegistryChangeKind.ADDED, "11:15:03 + Worker at 10.0.0.8:5161 by hello on a1"),
+        (RegistryChangeKind.REMOVED, "11:15:03 - Worker at 10.0.0.8:5161 by hello on a1"),
+        (RegistryChangeKind.CHANGED, "11:15:03 ~ Worker at 10.0.0.8:5161 by hello on a1"),
     ],
 )
-def test__change__is_one_line(kind: ChangeKind, text: str) -> None:
-    assert format_change(EntryChange(kind=kind, entry=KEPT), AT) == text
+def test__change__is_one_line(kind: RegistryChangeKind, text: str) -> None:
+    assert format_registry_change(RegistryEntryChange(kind=kind, entry=KEPT), AT) == text
 
 
 def test__change__names_scope_and_tls() -> None:
-    change = EntryChange(kind=ChangeKind.ADDED, entry=entry("a", scope="blue", use_tls=True, owner="x"))
-    assert format_change(change, AT) == "11:15:03 + Worker at a:5161 (TLS, scope blue) by x"
+    change = RegistryEntryChange(kind=RegistryChangeKind.ADDED, entry=entry("a", scope="blue", use_tls=True, owner="x"))
+    assert format_registry_change(change, AT) == "11:15:03 + Worker at a:5161 (TLS, scope blue) by x"
 
 
 def test__change__as_a_line_of_json() -> None:
-    line = format_change_as_json(EntryChange(kind=ChangeKind.REMOVED, entry=KEPT), AT)
+    line = format_registry_change_as_json(RegistryEntryChange(kind=RegistryChangeKind.REMOVED, entry=KEPT), AT)
     assert "\n" not in line
     document = json.loads(line)
     assert document["schemaVersion"] == 1
@@ -180,8 +178,8 @@ def test__differences__removed_entries_come_first() -> None:
     before = {each.key: each for each in (kept, taken, gone)}
     after = {each.key: each for each in (new, taken_over, kept)}
     assert diff_entries(before, after) == [
-        EntryChange(kind=ChangeKind.REMOVED, entry=gone),
-        EntryChange(kind=ChangeKind.CHANGED, entry=taken_over),
-        EntryChange(kind=ChangeKind.ADDED, entry=new),
+        RegistryEntryChange(kind=RegistryChangeKind.REMOVED, entry=gone),
+        RegistryEntryChange(kind=RegistryChangeKind.CHANGED, entry=taken_over),
+        RegistryEntryChange(kind=RegistryChangeKind.ADDED, entry=new),
     ]
     assert diff_entries(after, after) == []

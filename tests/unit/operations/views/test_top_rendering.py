@@ -30,7 +30,7 @@ def in_order(order: SortBy) -> list[str]:
         4124: SessionUsage(cpu_percent=30.0, memory_bytes=2 * MEGABYTE),
     }
     four = replace(four, loads={"": (load_view(5163, 0.5), load_view(5162, 0.25))})
-    measured = replace(MEASURED, usages=usages)
+    measured = replace(MEASURED, usage_by_pid=usages)
     return [row.member.member for row in build_top_listing(four, measured, order).rows]
 
 
@@ -47,7 +47,7 @@ def test__members_with_a_problem__come_before_busy_ones() -> None:
     states = ("serving", "stopped", "drained", "starting", "backing_off", "failed")
     found = shown(*(member(number, state) for number, state in enumerate(states, start=1)))
     usages = {4121: SessionUsage(cpu_percent=100.0, memory_bytes=0)}
-    rows = build_top_listing(found, replace(MEASURED, usages=usages)).rows
+    rows = build_top_listing(found, replace(MEASURED, usage_by_pid=usages)).rows
     assert [row.state for row in rows] == list(reversed(states))
 
 
@@ -61,8 +61,8 @@ def test__every_state__has_its_place(state: MemberState) -> None:
 def test__usage__only_for_members_of_this_host() -> None:
     # Every host has a member with this pid and this address.
     measured = TopMeasurements(
-        usages={4130: SessionUsage(cpu_percent=5.0, memory_bytes=MEGABYTE)},
-        machine=MachineLoad(load_average=0.0, processors=1, memory_percent=None),
+        usage_by_pid={4130: SessionUsage(cpu_percent=5.0, memory_bytes=MEGABYTE)},
+        machine=MachineLoad(load_average=0.0, cpu_count=1, memory_percent=None),
     )
     here = replace(ON_HOSTS.hosts[0], name="a2", state="here")
     there = replace(ON_HOSTS.hosts[0], name="a1")
@@ -86,6 +86,6 @@ def test__server_with_several_services__has_the_load_of_the_busiest() -> None:
     ("count", "text"), [(0, "0"), (1023, "1023"), (1024, "1.0K"), (40_960_000, "39M"), (3_000_000_000, "2.8G")]
 )
 def test__memory__is_short(count: int, text: str) -> None:
-    measured = replace(MEASURED, usages={4121: SessionUsage(cpu_percent=0.0, memory_bytes=count)})
+    measured = replace(MEASURED, usage_by_pid={4121: SessionUsage(cpu_percent=0.0, memory_bytes=count)})
     last = render_listing(build_top_listing(shown(member(1, since=NOW)), measured), OutputFormat.WIDE).splitlines()[-1]
     assert last.split()[5] == text

@@ -11,16 +11,16 @@ from quaestor_actors.actors.messages.view import AgentView, HostView, MemberView
 from quaestor_actors.core.changes.plan import ChangePlan, PlanAction
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.operations.waiting.goals import (
-    Goal,
     GoalProgress,
     GoalState,
+    MemberGoal,
     WantedState,
     build_goals,
     build_plan_goals,
     check_goals,
     find_blockers,
     format_blocker_line,
-    format_reached_count,
+    format_reached_goal_count,
     format_unreached_goals,
 )
 
@@ -114,7 +114,7 @@ def test__rolling_restart_of_a_member_that_has_moved_away__fails_instead_of_wait
 
 
 def test__rolling_restart_that_is_aborted__fails_for_members_that_were_not_replaced_yet() -> None:
-    def goals(before: int, *, is_rolling: bool = True) -> tuple[Goal, ...]:
+    def goals(before: int, *, is_rolling: bool = True) -> tuple[MemberGoal, ...]:
         there = tree(member(1), member(2), agent=replace(AGENT, rolling_restarts=before))
         return build_goals(there, ["Worker/1", "Worker/2"], WantedState.RESTARTED, is_rolling=is_rolling)
 
@@ -140,8 +140,8 @@ def test__blockers__members_that_are_away_come_before_members_that_still_serve()
     assert [each.name for each in told] == ["Worker/3", "Worker/2"]
     assert told[0].next_step == "killed in 8.0s if it has not ended before"
     assert format_blocker_line(told) == "waiting for Worker/3 and 1 more: stopping: cluster start"
-    assert format_reached_count(of_all) == "1/3"
-    assert format_reached_count(of_all[:1]) == ""
+    assert format_reached_goal_count(of_all) == "1/3"
+    assert format_reached_goal_count(of_all[:1]) == ""
 
 
 def test__blockers__another_member_that_is_away_holds_back_the_rest() -> None:
@@ -172,7 +172,7 @@ def incarnations(*numbers: int) -> TreeView:
 
 
 BEFORE = incarnations(1, 1)
-GOALS: tuple[Goal, ...] = tuple(
+GOALS: tuple[MemberGoal, ...] = tuple(
     goal
     for name in ("a1", "a2")
     for goal in build_goals(BEFORE, ["Worker/1", "Worker/2"], WantedState.RESTARTED, host=name)
