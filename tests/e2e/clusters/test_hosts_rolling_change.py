@@ -89,10 +89,10 @@ def test__host_of_another_minor_version__works_with_the_others(tmp_path: Path, t
                 "    mood: str = 'fine'\n",
             ),
             ("daemon/root/view.py", r"            scaled=[^\n]*\n", "            mood='better',\n"),
-            ("daemon/root/view.py", r"= package_version\(\)", "= '0.99.0'"),
+            ("daemon/root/view.py", r"= get_package_version\(\)", "= '0.99.0'"),
             ("operations/views/status.py", r'        "scaled": [^\n]*\n', ""),
-            ("operations/views/status.py", r", \*_scaled\(trees\)", ""),
-            ("core/wire_message.py", r"OLDEST, NEWEST = 1, 3", "OLDEST, NEWEST = 1, 4"),
+            ("operations/views/status.py", r"        \*_describe_manual_scaling\(trees\),\n", ""),
+            ("core/wire_message.py", r"NEWEST_PROTOCOL_VERSION = 1, 3", "NEWEST_PROTOCOL_VERSION = 1, 4"),
         ),
     )
     run_by(second, tmp_path / "other")
@@ -111,7 +111,8 @@ def test__host_of_another_minor_version__works_with_the_others(tmp_path: Path, t
 def test__host_of_an_incompatible_version__is_reported(tmp_path: Path, two: list[HostCluster]) -> None:
     first, second = two
     make_version(
-        tmp_path / "other", messages=(("core/wire_message.py", r"OLDEST, NEWEST = 1, 3", "OLDEST, NEWEST = 4, 5"),)
+        tmp_path / "other",
+        messages=(("core/wire_message.py", r"NEWEST_PROTOCOL_VERSION = 1, 3", "NEWEST_PROTOCOL_VERSION = 4, 5"),),
     )
     run_by(second, tmp_path / "other")
     for host in two:

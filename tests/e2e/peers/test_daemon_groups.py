@@ -32,7 +32,7 @@ SILENT_SERVER = """if True:
 
 def expect_renewals(leader: MemberProcess) -> None:
     """Wait until the leader may lead for twice its lease longer than now."""
-    until = "cluster._membership.lead.until"
+    until = "cluster._membership.current_term.until"
     end = leader.ask(until)["answer"] + 4
     wait_until(lambda: leader.ask(until)["answer"] > end, what="the time of two leases")
 
@@ -150,9 +150,10 @@ def test__a_dns_server_does_not_answer__other_members_notice_nothing(groups: Gro
                 waiting.send({"join": {"group": "far", "etcd": {"endpoints": ["etcd.example:2379"]}}})
                 leader = groups.start("shop", "a", lease_s=2)
                 leader.expect(leads=True)
-                until = leader.ask("cluster._membership.lead.until")["answer"]
+                until = leader.ask("cluster._membership.current_term.until")["answer"]
                 wait_until(
-                    lambda: leader.ask("cluster._membership.lead.until")["answer"] > until + 4, what="two leases"
+                    lambda: leader.ask("cluster._membership.current_term.until")["answer"] > until + 4,
+                    what="two leases",
                 )
                 assert leader.changes() == []
                 assert select.select([waiting], [], [], 0)[0] == []

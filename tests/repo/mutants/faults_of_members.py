@@ -188,11 +188,8 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="an ended process is not deregistered",
         file="core/member/lifecycle.py",
-        old=(
-            '"""Return the member without its process, and what follows by its restart type."""\n'
-            "    effects = _build_withdraw_effects(member)"
-        ),
-        new=('"""Return the member without its process, and what follows by its restart type."""\n    effects = ()'),
+        old="    effects = _build_out_of_service_effects(member)\n    if not member.should_run:",
+        new="    effects = ()\n    if not member.should_run:",
         tests=_MEMBERS,
     ),
     Fault(

@@ -10,8 +10,8 @@ FAULTS_OF_THE_SDK = (
     Fault(
         name="sdk: a part of a state from before a broken connection stays",
         file="cluster/state_copy.py",
-        old='connection has brought."""\n        self._partial_entries = []',
-        new='connection has brought."""',
+        old="self._partial_entries = []\n        self._is_awaiting_full_state = True",
+        new="self._is_awaiting_full_state = True",
         tests=_CONNECTION,
     ),
     Fault(

@@ -69,7 +69,7 @@ for call in tests["NUMBERS"]:
     for how, action in tests["ACTIONS"].items():
         if os.fork() == 0:
             tests["build_filter"](call, action)()
-            print(json.dumps([f"{{call}} {{how}}", kernel.find_refused_call()]), flush=True)
+            print(json.dumps([f"{{call}} {{how}}", kernel.find_refused_system_call()]), flush=True)
             os._exit(0)
         os.wait()
 """

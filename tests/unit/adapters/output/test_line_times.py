@@ -30,7 +30,7 @@ class Story:
         self.boot = b"this boot"
         for module in (write_times, line_times):
             monkeypatch.setattr(module, "time", SimpleNamespace(time=lambda: self.now))
-            monkeypatch.setattr(module, "boot_clock", lambda: self.since_boot)
+            monkeypatch.setattr(module, "read_boot_clock", lambda: self.since_boot)
             monkeypatch.setattr(module, "read_boot_id_prefix", lambda: self.boot.ljust(16))
         self.starts()
 

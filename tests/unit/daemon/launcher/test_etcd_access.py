@@ -35,7 +35,7 @@ os.setuid({NOBODY})
 for tag in sys.stdin:
     request = JoinRequest(group="shop", environment_tag=tag.strip())
     try:
-        stores.fetch_cluster(request)
+        stores.update_cluster_files_copy(request)
         store = stores.choose_store(request)
         files = store.spec.password_file, store.spec.tls.client_private_key_file, store.cookie_file
         print(json.dumps([open(each).read() for each in files]), flush=True)
