@@ -179,11 +179,11 @@ def requires(*capabilities: str) -> Callable[[Decorated], Decorated]:
     machine.
     """
 
-    def mark(decorated: Decorated) -> Decorated:
+    def add_capabilities(decorated: Decorated) -> Decorated:
         setattr(decorated, _CAPABILITIES_ATTRIBUTE, tuple(dict.fromkeys((*capabilities, *required_by(decorated)))))
         return decorated
 
-    return mark
+    return add_capabilities
 
 
 def required_by(actor_class: type[Actor]) -> tuple[str, ...]:

@@ -34,7 +34,7 @@ class HelpSection(StrEnum):
     """
 
     BEGIN = "Begin"
-    LOOK = "Look"
+    INSPECT = "Look"
     CHANGE = "Change"
     SERVICES = "Services"
 
@@ -104,56 +104,56 @@ def _import_down_command() -> click.Command:
     return down
 
 
-@_declare_command("logs", "Show the output of members.", HelpSection.LOOK)
+@_declare_command("logs", "Show the output of members.", HelpSection.INSPECT)
 def _import_logs_command() -> click.Command:
     from quaestor_actors.cli.commands.logs import logs
 
     return logs
 
 
-@_declare_command("explain", "Show why a member is in its state, and what to do.", HelpSection.LOOK)
+@_declare_command("explain", "Show why a member is in its state, and what to do.", HelpSection.INSPECT)
 def _import_explain_command() -> click.Command:
     from quaestor_actors.cli.commands.explain import explain
 
     return explain
 
 
-@_declare_command("events", "Show the events of a running or stopped cluster.", HelpSection.LOOK)
+@_declare_command("events", "Show the events of a running or stopped cluster.", HelpSection.INSPECT)
 def _import_events_command() -> click.Command:
     from quaestor_actors.cli.commands.events import events
 
     return events
 
 
-@_declare_command("top", "Watch the members, with CPU, memory and load.", HelpSection.LOOK)
+@_declare_command("top", "Watch the members, with CPU, memory and load.", HelpSection.INSPECT)
 def _import_top_command() -> click.Command:
     from quaestor_actors.cli.commands.top import top
 
     return top
 
 
-@_declare_command("tree", "Show the actors and members as a tree.", HelpSection.LOOK)
+@_declare_command("tree", "Show the actors and members as a tree.", HelpSection.INSPECT)
 def _import_tree_command() -> click.Command:
     from quaestor_actors.cli.commands.status import tree
 
     return tree
 
 
-@_declare_command("hosts", "Show the hosts of a cluster.", HelpSection.LOOK)
+@_declare_command("hosts", "Show the hosts of a cluster.", HelpSection.INSPECT)
 def _import_hosts_command() -> click.Command:
     from quaestor_actors.cli.commands.hosts import hosts
 
     return hosts
 
 
-@_declare_command("wait", "Wait until members are serving, or have stopped.", HelpSection.LOOK)
+@_declare_command("wait", "Wait until members are serving, or have stopped.", HelpSection.INSPECT)
 def _import_wait_command() -> click.Command:
     from quaestor_actors.cli.commands.wait import wait
 
     return wait
 
 
-@_declare_command("doctor", "Find problems with the clusters on this machine.", HelpSection.LOOK)
+@_declare_command("doctor", "Find problems with the clusters on this machine.", HelpSection.INSPECT)
 def _import_doctor_command() -> click.Command:
     from quaestor_actors.cli.commands.doctor import doctor
 

@@ -77,10 +77,10 @@ def scale(agent: str, count: int, name: str | None, *, no_wait: bool, timeout_s:
 
 def print_member_change(state: GoalState) -> None:
     """Print the result for one member that the scaling starts, stops or replaces."""
-    verbs = {WantedState.GONE: PlanActionKind.STOP, WantedState.RESTARTED: PlanActionKind.REPLACE}
+    actions = {WantedState.GONE: PlanActionKind.STOP, WantedState.RESTARTED: PlanActionKind.REPLACE}
     is_gone = state.state == DisplayState.NOT_THERE
-    verb = PlanActionKind.STOP if is_gone else verbs.get(state.goal.outcome, PlanActionKind.START)
-    click.echo(f"{verb} {state.goal.name}: {DisplayState.GONE if is_gone else format_state(state.state)}")
+    action = PlanActionKind.STOP if is_gone else actions.get(state.goal.outcome, PlanActionKind.START)
+    click.echo(f"{action} {state.goal.name}: {DisplayState.GONE if is_gone else format_state(state.state)}")
 
 
 def _format_member_count(count: int) -> str:

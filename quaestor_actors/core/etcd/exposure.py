@@ -1,4 +1,4 @@
-"""Detects an etcd that listens beyond loopback, and requires neither a certificate nor a login."""
+"""Detects an etcd that listens beyond loopback, and requires neither a certificate nor a password."""
 
 from __future__ import annotations
 

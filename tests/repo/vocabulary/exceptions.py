@@ -16,7 +16,7 @@ EXCEPTIONS = {
     "Fields of wire messages travel by name, between hosts, daemons and members of different versions": """
         ActorAvailability.trouble ConfigurationView.former CoordinationView.trouble FindActorReply.standing
         HostsRequest.patience_s LoadView.standing MemberView.beside ObservationReply.surroundings PlanAction.verb
-        MessageFromDaemon.shown MessageFromDaemon.trouble StoreSnapshot.trouble
+        MessageFromDaemon.shown MessageFromDaemon.trouble DaemonEtcdSnapshot.trouble
     """,
     "A library calls them, or they stand in for its functions": """
         BalancedCall.cancelled BalancedCall.code BalancedCall.details BalancedCall.done BalancedCall.exception
@@ -36,9 +36,16 @@ EXCEPTIONS = {
         dom.h onclick onfocus onsubmit
     """,
     "They are stored: as a key or a value in JSON, as a file's name, or in the command line of a running launcher": """
-        _AgentJson.former_calls _ConfigurationJson.folder _EntryJson.former _ReceiverJson.letters
+        _AgentStateJson.former_calls _ConfigurationJson.folder _EntryJson.former _ReceiverJson.letters
+        _ScaleDocument.former
         Configuration.folder CookieIdentity.authority GroupDocument.trouble GroupEtcdDocument.trouble
-        HistoryEntry.former HostReportJson.standing MachineLoad.processors PeerTls.authority summary.note warden.py
+        HistoryEntry.former HostReportJson.standing EtcdPeerTlsFiles.authority
+        warden.py
+    """,
+    "They are fields or values of the JSON that commands and the API print": """
+        ConfigurationDocument.former CoordinationDocument.trouble HistoryEntryDocument.former
+        MachineLoadDocument.processors MemberDocument.beside OverviewLocationEntry.standing ProblemSeverity.NOTE
+        RegistryListDocument.strangers summary.note
     """,
 }
 """Names by the reason why they stay. A name matches the end of a qualified one, such as `Class.method.parameter`."""

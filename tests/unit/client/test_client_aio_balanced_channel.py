@@ -296,7 +296,7 @@ def test__cancelled__ends_at_the_server_and_releases_the_connection(make_field: 
         await asyncio.sleep(0)
         assert await asyncio.to_thread(worker.is_called.wait, DEADLINE_S)
         (connection,) = connections._active_channels.values()
-        assert connection.calls == 1
+        assert connection.running_calls == 1
         match how:
             case "cancelled":
                 assert call.cancel()
@@ -308,7 +308,9 @@ def test__cancelled__ends_at_the_server_and_releases_the_connection(make_field: 
             case "channel closed":
                 await channel.close()
         assert await asyncio.to_thread(worker.cancelled.wait, DEADLINE_S)
-        await asyncio.to_thread(wait_until, lambda: not connection.calls, DEADLINE_S, "the connection given back")
+        await asyncio.to_thread(
+            wait_until, lambda: not connection.running_calls, DEADLINE_S, "the connection given back"
+        )
 
     run(field.addresses, story)
 

@@ -136,7 +136,7 @@ def test__worker_that_refuses__another_is_asked_and_the_connection_closed(make_f
     def are_closed() -> bool:
         # Streams report their end on gRPC's own thread, and the next call closes unused connections.
         unary(b"a", timeout=DEADLINE_S)
-        return not any(one.calls for one in connections_of(channel)._retired_channels)
+        return not any(one.running_calls for one in connections_of(channel)._retired_channels)
 
     refusing.refuses = False
     wait_until(are_closed, DEADLINE_S, "refused calls to end")
@@ -262,7 +262,7 @@ def test__stream_deleted_or_cancelled__ends_at_the_server(make_field: Any, open_
     for worker in field.workers:
         assert worker.cancelled.wait(DEADLINE_S)
     in_use = connections_of(channel)._active_channels.values()
-    wait_until(lambda: not any(one.calls for one in in_use), DEADLINE_S, "connections given back")
+    wait_until(lambda: not any(one.running_calls for one in in_use), DEADLINE_S, "connections given back")
 
 
 def test__unused_connection__is_closed_at_the_next_call(make_field: Any, open_channel: Open) -> None:

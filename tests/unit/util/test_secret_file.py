@@ -19,7 +19,15 @@ from quaestor_actors.util import secret_file
 from quaestor_actors.util.certificate_times import read_validity_period
 from quaestor_actors.util.secret_file import IrregularFileError, RefusedFileError, read_secret_file
 
-KINDS = ("PRIVATE", "COOKIE", "REPLACED_FILE", "ENV_FILE", "PASSWORD", "PASSWORD_IN_USE", "PRIVATE_KEY")
+KINDS = (
+    "PRIVATE_FILE",
+    "COOKIE_FILE",
+    "RELOADED_SECRET_FILE",
+    "ENV_FILE",
+    "PASSWORD_FILE",
+    "PASSWORD_FILE_LOGIN",
+    "PRIVATE_KEY_FILE",
+)
 OTHER = 54321
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
 
