@@ -65,7 +65,7 @@ def test__member_that_fails__is_ejected_for_all_clients_and_comes_back(make_fiel
     broken = field.workers[0]
     broken.fails_with = grpc.StatusCode.INTERNAL
     channel, other = connect(field.addresses), connect(field.addresses)
-    choice = other.balancers.watches.get_or_create("Worker").choice
+    choice = other.balancers.watches.get_or_create("Worker").picker
 
     def is_ejected_by_the_balancer():
         channel.try_call()
@@ -89,7 +89,7 @@ def test__errors_of_callers_and_of_all_members__eject_none(make_field, connect):
     for _ in range(150):
         channel.try_call()
     assert all(
-        member.share is None for member in channel.balancers.watches.get_or_create("Worker").choice.listed_members
+        member.share is None for member in channel.balancers.watches.get_or_create("Worker").picker.listed_members
     )
     assert min(len(worker.requests) for worker in field.workers) >= 40
 

@@ -7,7 +7,7 @@ const xds = require('@grpc/grpc-js-xds');
 const USERS = 24;
 
 const [target, credentials, service] = process.argv.slice(2);
-const protocol = loadSync(path.join(__dirname, '../../../protos/load_reporting.proto'), { defaults: true });
+const protocol = loadSync(path.join(__dirname, '../../../../protos/load_reporting.proto'), { defaults: true });
 const { LoadReportingGrpc } = grpc.loadPackageDefinition(protocol).Quaestor.LoadReporting;
 
 xds.register();
