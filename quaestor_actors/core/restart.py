@@ -49,7 +49,7 @@ class Intensity:
     limit: int
     period_s: float
 
-    def filter_recent_restarts(self, restarts: tuple[float, ...], now: float) -> tuple[float, ...]:
+    def recent(self, restarts: tuple[float, ...], now: float) -> tuple[float, ...]:
         """Return the times of the restarts that are within the period."""
         return tuple(at for at in restarts if at > now - self.period_s)
 
@@ -69,7 +69,7 @@ class Backoff:
     stable_s: float = 30.0
     """The seconds of serving after which earlier failures no longer count."""
 
-    def compute_delay_s(self, failures: int, draw: float = 0.5) -> float:
+    def delay_s(self, failures: int, draw: float = 0.5) -> float:
         """Return the delay before the restart after a number of failures in a row.
 
         Args:

@@ -37,7 +37,7 @@ FIRST_PID = 100
 FIRST_FREE_PORT = 40_000
 CLOCK_TICKS_PER_S = 100
 UNKNOWN_EXIT_STATUS_REASON = "ended; exit status unknown, as an earlier supervisor had started it"
-OTHER_USER_PORT_HOLDER = PortHolder(pid=None, description="a process of another user")
+OTHER_USER_PORT_HOLDER = PortHolder(pid=None, text="a process of another user")
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -179,11 +179,11 @@ class FakeProcesses:
 
     def exit(self, process: FakeProcess, code: int = 0) -> None:
         """Make a process exit with a code. This has no effect if it has already ended."""
-        self._end_process(process, ProcessExit(reason=f"exited with code {code}", is_normal=code == 0, code=code))
+        self._end_process(process, ProcessExit(reason=f"exited with code {code}", normal=code == 0, code=code))
 
     def crash(self, process: FakeProcess, number: signal.Signals = signal.SIGSEGV) -> None:
         """Make a process die from a signal. This has no effect if it has already ended."""
-        self._end_process(process, ProcessExit(reason=f"killed by {number.name}", is_normal=False, code=128 + number))
+        self._end_process(process, ProcessExit(reason=f"killed by {number.name}", normal=False, code=128 + number))
 
     def send(self, process: FakeProcess, number: signal.Signals) -> None:
         """Send a signal to one process.
@@ -295,10 +295,10 @@ class FakeProcesses:
             if not process.is_child:
                 if self.start_ticks(process.pid) is None:
                     self.signal_group(watched, signal.SIGKILL)
-                return ProcessExit(reason=UNKNOWN_EXIT_STATUS_REASON, is_normal=False)
+                return ProcessExit(reason=UNKNOWN_EXIT_STATUS_REASON, normal=False)
             self.signal_group(watched, signal.SIGKILL)
             del self._processes_by_pid[process.pid]
-            return process.ending or ProcessExit(reason="ended", is_normal=False)
+            return process.ending or ProcessExit(reason="ended", normal=False)
         finally:
             self.forget(watched)
 
@@ -361,7 +361,7 @@ class FakeProcesses:
         process = self.listener(port)
         if process is None or process.is_hidden:
             return OTHER_USER_PORT_HOLDER
-        return PortHolder(pid=process.pid, description=f"pid {process.pid} ({process.name})")
+        return PortHolder(pid=process.pid, text=f"pid {process.pid} ({process.name})")
 
     def listener(self, port: int) -> FakeProcess | None:
         """Return the oldest live process that listens on a port, or None."""

@@ -120,12 +120,12 @@ class PortHolder:
 
     pid: int | None
     """The pid of the listening process, or None if it is another user's and cannot be seen."""
-    description: str
+    text: str
     """A description of the listening process, for messages to users."""
 
     def __str__(self) -> str:
         """Return the description of the listening process."""
-        return self.description
+        return self.text
 
 
 def holder_of(port: int, *, address: str | None = None, protocol: str = "tcp") -> PortHolder:
@@ -151,8 +151,8 @@ def holder_of(port: int, *, address: str | None = None, protocol: str = "tcp") -
             name = psutil.Process(connection.pid).name()
         except psutil.NoSuchProcess:
             continue
-        return PortHolder(pid=connection.pid, description=f"pid {connection.pid} ({name})")
-    return PortHolder(pid=None, description="a process of another user")
+        return PortHolder(pid=connection.pid, text=f"pid {connection.pid} ({name})")
+    return PortHolder(pid=None, text="a process of another user")
 
 
 def describe_port_conflict(owner: str, key: str, host: str, port: int) -> str:

@@ -94,7 +94,7 @@ class HostObserver:
                 self._host_state.update_tree(message.tree)
                 self._is_tree_outdated = False
             case TreeChanged():
-                self._host_state.update_members(message.members, removed_names=message.removed_members)
+                self._host_state.update_members(message.members, removed_names=message.gone)
                 is_more = message.agents or message.actors or message.registry or message.configuration
                 if is_more and self._has_subscribers:
                     self._api_actor.wake_at("refresh", self._tree_refreshed_at + MIN_TREE_REFRESH_INTERVAL_S)

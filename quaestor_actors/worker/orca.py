@@ -47,7 +47,7 @@ def build_orca_report(loads: Collection[ServiceLoad]) -> bytes:
     return orca_pb2.OrcaLoadReport(
         rps_fractional=sum(each.ended_per_s for each in measured),
         eps=sum(each.failed_per_s for each in measured),
-        application_utilization=sum(each.mean_busy_requests for each in measured) / capacity,
+        application_utilization=sum(each.busy for each in measured) / capacity,
     ).SerializeToString()
 
 

@@ -43,7 +43,7 @@ class Throughput(NamedTuple):
     ended_per_s: float
     failed_per_s: float
     """The failed requests per second. They are included in `ended_per_s`."""
-    mean_busy_requests: float
+    busy: float
     """The mean number of requests that the service was working on during the window."""
 
 
@@ -103,5 +103,5 @@ class ThroughputMeter:
         return Throughput(
             ended_per_s=(self.ended_requests - sample.ended_requests) / period_s,
             failed_per_s=(self.failed_requests - sample.failed_requests) / period_s,
-            mean_busy_requests=(self._busy_s - sample.busy_s) / period_s,
+            busy=(self._busy_s - sample.busy_s) / period_s,
         )

@@ -125,7 +125,7 @@ class Bystander:
         have = {
             Condition.STARTED: have_started,
             Condition.SERVING: have_started if agent.probe.kind is ProbeKind.NONE else self._have_served,
-            Condition.COMPLETED: {member_of(each) for each in self.started if each.ending and each.ending.is_normal},
+            Condition.COMPLETED: {member_of(each) for each in self.started if each.ending and each.ending.normal},
         }
         return set(list_member_names(agent.agent_type, agent.process_count)) <= have[condition]
 

@@ -232,7 +232,7 @@ class MemberProcesses:
         )
         if self._spec.probe.kind is ProbeKind.NONE or self._spec.floating is not None or is_successor:
             # A floating member never adopts a foreign process: the host must know its start, and end it in time.
-            return SpawnFailed(incarnation=effect.incarnation, reason=f"port {port} is taken by {holder.description}")
+            return SpawnFailed(incarnation=effect.incarnation, reason=f"port {port} is taken by {holder.text}")
         found = None if holder.pid is None else self._env.processes.watch_pid(holder.pid)
         if found is not None and self._env.processes.is_tagged(found.process, f"{self._agent_tag} {effect.member_id} "):
             # It is this member, left by a cluster whose state file is lost.
@@ -245,7 +245,7 @@ class MemberProcesses:
             incarnation=effect.incarnation,
             process=None if found is None else found.process,
             port=port,
-            process_description=holder.description,
+            process_description=holder.text,
         )
 
     def _find_member_on_port(self, port: int, *, excluded: str) -> str | None:
@@ -338,15 +338,15 @@ class MemberProcesses:
         fact = ProcessExited(
             incarnation=incarnation,
             reason=ending.reason,
-            is_normal=ending.is_normal,
+            is_normal=ending.normal,
             code=ending.code,
-            leftover_process=self._describe_orphan(member_id, incarnation) if ending.is_normal else "",
+            leftover_process=self._describe_orphan(member_id, incarnation) if ending.normal else "",
         )
         output = self._outputs.take_last_output(member_id)
 
         def explain() -> ProcessExited:
             by_limit = self._control_groups.remove_cgroup_and_explain_oom(watched.process.pid)
-            if by_limit is not None and not ending.is_normal:
+            if by_limit is not None and not ending.normal:
                 # The common counter has this kill, too, and must not explain the end of another member with it.
                 self._oom_kill_detector.refresh_kill_count()
                 return self._add_exit_details(fact, replace(ending, reason=by_limit), output)

@@ -71,7 +71,7 @@ class LatestClusterViews:
     def apply_change(self, change: TreeChanged) -> None:
         """Update the stored views with an incremental change of the supervision tree."""
         self.members.update({each.member: each for each in change.members})
-        for name in change.removed_members:
+        for name in change.gone:
             self.members.pop(name, None)
         self.agents.update({each.agent: each for each in change.agents})
         self.actors.update({each.name: each for each in change.actors})

@@ -52,13 +52,14 @@ class TreeChanged:
     """
 
     members: tuple[MemberView, ...] = ()
-    removed_members: tuple[str, ...] = ()
+    gone: tuple[str, ...] = ()
+    """The names of the members that no longer exist."""
     agents: tuple[AgentView, ...] = ()
     actors: tuple[ActorView, ...] = ()
     locations: tuple[LocationUpdateView, ...] = ()
     registry: RegistryView | None = None
     """The new view of the registry, or None if it is unchanged."""
-    announcements: tuple[str, ...] = ()
+    said: tuple[str, ...] = ()
     """Human-readable messages about the cluster as a whole."""
     hosts: tuple[HostView, ...] = ()
     configuration: ConfigurationView | None = None

@@ -18,7 +18,6 @@ from pathlib import Path
 
 from quaestor_actors.adapters.machine import proc_stat, watched_process
 from quaestor_actors.adapters.machine.open_sockets import find_open_sockets
-from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.machine.tcp_sockets import list_listening_sockets
 from quaestor_actors.adapters.members import environment_tags
 from quaestor_actors.adapters.members.launching import start_process
@@ -32,6 +31,7 @@ find_tagged_processes = environment_tags.find_tagged_processes
 find_remains = environment_tags.find_orphans
 find_tagged = environment_tags.find_tagged_members
 is_tagged = environment_tags.is_tagged_session_leader
+start_ticks = proc_stat.read_start_ticks
 WatchedProcess = watched_process.WatchedProcess
 watch = watched_process.open_pidfd
 forget = watched_process.close_pidfd
@@ -50,7 +50,7 @@ class ProcessExit:
 
     reason: str
     """The reason of the exit, as text for people."""
-    is_normal: bool
+    normal: bool
     """Whether the process exited with code 0.
 
     It is False if the code is unknown because the process is not a child of this one.
@@ -90,7 +90,7 @@ def spawn(
 
 def watch_pid(pid: int) -> WatchedProcess | None:
     """Open a pidfd for the live process that has this pid now, or return None if there is none."""
-    ticks = read_start_ticks(pid)
+    ticks = start_ticks(pid)
     return None if ticks is None else watch(ProcessId(pid=pid, start_ticks=ticks))
 
 
@@ -102,7 +102,7 @@ def watch_child(pid: int) -> WatchedProcess:
     return WatchedProcess(process=ProcessId(pid=pid, start_ticks=ticks), pidfd=pidfd)
 
 
-def wait_for_exit(watched: WatchedProcess, *, timeout_s: float) -> bool:
+def wait(watched: WatchedProcess, *, timeout_s: float) -> bool:
     """Wait for a process to end; return whether it did within the time."""
     ready, _, _ = select.select([watched.pidfd], [], [], timeout_s)
     return bool(ready)
@@ -144,20 +144,20 @@ def reap(watched: WatchedProcess) -> ProcessExit:
         # A predecessor started it, so the kernel reported its end to another parent. As long as its group has
         # processes, no new process gets the group's id as its pid. So without a live process of this pid, the group is
         # the old one.
-        if read_start_ticks(watched.process.pid) is None:
+        if start_ticks(watched.process.pid) is None:
             signal_group(watched, signal.SIGKILL)
-        return ProcessExit(reason=UNKNOWN_EXIT_REASON, is_normal=False)
+        return ProcessExit(reason=UNKNOWN_EXIT_REASON, normal=False)
     finally:
         forget(watched)
     if pid == 0:
-        return ProcessExit(reason="ended", is_normal=False)
+        return ProcessExit(reason="ended", normal=False)
     if (code := os.waitstatus_to_exitcode(status)) >= 0:
         return ProcessExit(
-            reason=f"exited with code {code}", is_normal=code == 0, peak_bytes=_compute_peak_bytes(usage), code=code
+            reason=f"exited with code {code}", normal=code == 0, peak_bytes=_compute_peak_bytes(usage), code=code
         )
     return ProcessExit(
         reason=f"killed by {_format_signal_name(-code)}",
-        is_normal=False,
+        normal=False,
         peak_bytes=_compute_peak_bytes(usage),
         code=128 - code,
     )

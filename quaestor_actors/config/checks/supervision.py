@@ -109,7 +109,7 @@ def _count_max_restarts(limit: int, keys: AgentKeys) -> int:
     restarts, elapsed_s = 1, 0.0
     while restarts * keys.process_count <= limit:
         # A restart counts from the moment when it is due, so the delay before it decides whether it is in the period.
-        elapsed_s += backoff.compute_delay_s(restarts, _SHORTEST_JITTER_SAMPLE)
+        elapsed_s += backoff.delay_s(restarts, _SHORTEST_JITTER_SAMPLE)
         if elapsed_s >= keys.period_seconds:
             break
         restarts += 1

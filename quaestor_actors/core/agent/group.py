@@ -536,7 +536,7 @@ class _AgentStateTransition:
             return
         intensity = self._rules.intensity
         if intensity is not None:
-            recent = (*intensity.filter_recent_restarts(self._state.restart_times, self._now), self._now)
+            recent = (*intensity.recent(self._state.restart_times, self._now), self._now)
             self._state = replace(self._state, restart_times=recent)
             if len(recent) > intensity.limit:
                 within = f"{len(recent)} restarts within {intensity.period_s:g} s (limit {intensity.limit})"

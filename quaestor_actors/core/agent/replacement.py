@@ -54,7 +54,7 @@ def _are_within_restart_limits(group: AgentState, count: int, now: float, rules:
     """Return whether `count` more restarts fit the intensity and the limit on concurrent starts."""
     if (
         rules.intensity is not None
-        and len(rules.intensity.filter_recent_restarts(group.restart_times, now)) + count > rules.intensity.limit
+        and len(rules.intensity.recent(group.restart_times, now)) + count > rules.intensity.limit
     ):
         return False
     if not rules.has_health_check or rules.start_concurrency is None:
@@ -86,4 +86,4 @@ def _will_restart_immediately(
     if rules.restart is not RestartType.PERMANENT and (rules.restart is RestartType.TEMPORARY or exit_.is_normal):
         return False
     is_stable = now >= member.since + rules.backoff.stable_s
-    return rules.backoff.compute_delay_s(1 if is_stable else member.consecutive_failures + 1) == 0.0
+    return rules.backoff.delay_s(1 if is_stable else member.consecutive_failures + 1) == 0.0

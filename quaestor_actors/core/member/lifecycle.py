@@ -820,7 +820,7 @@ def _restart_or_give_up(
         notice = MemberGaveUp(member_id=member.member_id, reason=given_up)
         return _enter_state(ended, MemberState.FAILED, given_up, now, None), (notice,)
     due = MemberRestartDue(member_id=member.member_id, reason=reason)
-    delay_s = rules.backoff.compute_delay_s(failures, derive_random_for_name(random_draw, member.member_id))
+    delay_s = rules.backoff.delay_s(failures, derive_random_for_name(random_draw, member.member_id))
     if delay_s == 0.0:
         return _enter_state(ended, MemberState.PENDING, f"{reason}; restarted", now, None), (due,)
     waiting = f"{reason}; failure {failures} in a row, next try after {delay_s:.3g} s"

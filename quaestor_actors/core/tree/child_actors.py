@@ -705,7 +705,7 @@ def _apply_restart_rule(state: SupervisorState, child: ChildActor, reason: str, 
         why = reason if child.has_finished else f"{reason}; not started again, as it is temporary"
         return _with_children(state, replace(ended, reason=why)), ()
     if rule.intensity is not None:
-        recent = (*rule.intensity.filter_recent_restarts(child.restart_times, now), now)
+        recent = (*rule.intensity.recent(child.restart_times, now), now)
         if len(recent) > rule.intensity.limit:
             limit, period_s = rule.intensity.limit, rule.intensity.period_s
             why = f"{reason}; {len(recent)} restarts within {period_s:g} s (limit {limit})"
@@ -729,7 +729,7 @@ def _restart_or_give_up(state: SupervisorState, child: ChildActor, reason: str, 
 def _restart_or_back_off(state: SupervisorState, child: ChildActor, reason: str, now: float) -> SupervisorStep:
     failures = 1 if _has_run_stably(state, child, now) else child.consecutive_failures + 1
     child = replace(child, consecutive_failures=failures)
-    delay_s = state.backoff.compute_delay_s(failures)
+    delay_s = state.backoff.delay_s(failures)
     if delay_s == 0.0:
         return _create_children(state, [child], f"{reason}; restarted", now)
     waiting = f"{reason}; failure {failures} in a row, next try after {delay_s:g} s"

@@ -261,7 +261,7 @@ def _on_agent_gave_up(cluster: ClusterAgents, name: str, agent: TrackedAgent, no
     if agent.is_essential:
         why = f"the essential {agent.kind_label} {name} {_describe_giving_up(agent)}: {agent.report.reason}"
         return replace(cluster, is_stopping=True), (StopWholeCluster(reason=why, is_failure=True),)
-    recent = (*cluster.intensity.filter_recent_restarts(cluster.restart_times, now), now)
+    recent = (*cluster.intensity.recent(cluster.restart_times, now), now)
     cluster = replace(cluster, restart_times=recent)
     if len(recent) > cluster.intensity.limit:
         return cluster, ()

@@ -142,7 +142,7 @@ def kill_and_wait(watched: WatchedProcess) -> None:
     """Kill a process that had its chance to end by itself, and wait until it has ended."""
     with contextlib.suppress(ProcessLookupError):
         system_calls.pidfd_send_signal(watched.pidfd, signal.SIGKILL)
-    processes.wait_for_exit(watched, timeout_s=KILL_WAIT_TIMEOUT_S)
+    processes.wait(watched, timeout_s=KILL_WAIT_TIMEOUT_S)
     processes.forget(watched)
 
 

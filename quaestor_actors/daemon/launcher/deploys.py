@@ -186,7 +186,7 @@ class DeployManager(EventSource):
 
     def _track_members(self, changed: TreeChanged) -> None:
         self._members.update((member.member, member) for member in changed.members)
-        for name in changed.removed_members:
+        for name in changed.gone:
             self._members.pop(name, None)
         for agent in changed.agents:
             (self._completed_agents.add if agent.phase == AgentPhase.DONE else self._completed_agents.discard)(

@@ -214,7 +214,7 @@ def _wait_for_exits(members: Iterable[_LeftoverMember], timeout_s: float) -> lis
     give_up_at = time.monotonic() + timeout_s
     living = []
     for each in members:
-        if processes.wait_for_exit(each.watched_process, timeout_s=max(0.0, give_up_at - time.monotonic())):
+        if processes.wait(each.watched_process, timeout_s=max(0.0, give_up_at - time.monotonic())):
             processes.forget(each.watched_process)
         else:
             living.append(each)

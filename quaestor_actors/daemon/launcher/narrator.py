@@ -64,14 +64,14 @@ class Narrator:
         for member in change.members:
             self._members[member.member] = member
             self._print_member(member)
-        for name in change.removed_members:
+        for name in change.gone:
             self._printed_states.pop(name, None)
             self._members.pop(name, None)
         for location in change.locations:
             self._print_location(location)
         for actor in change.actors:
             self._print_actor(actor)
-        for text in change.announcements:
+        for text in change.said:
             self.say(text)
         if change.registry is not None:
             self._print_registry(change.registry)

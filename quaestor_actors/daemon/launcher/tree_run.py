@@ -145,4 +145,4 @@ class TreeRunner(EventSource):
         """Record that the actor tree has failed, and return the seconds to wait before restarting it."""
         now = time.monotonic()
         self._tree_failure_times = [*(at for at in self._tree_failure_times if at > now - TREE_FAILURE_WINDOW_S), now]
-        return TREE_RESTART_BACKOFF.compute_delay_s(len(self._tree_failure_times) - MAX_IMMEDIATE_TREE_RESTARTS)
+        return TREE_RESTART_BACKOFF.delay_s(len(self._tree_failure_times) - MAX_IMMEDIATE_TREE_RESTARTS)

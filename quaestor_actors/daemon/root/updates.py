@@ -110,17 +110,17 @@ def _merge_changes(before: TreeChanged, after: TreeChanged) -> TreeChanged | Non
 
     The order can be lost because removals apply after `members`.
     """
-    if before.removed_members and {member.member for member in after.members} & set(before.removed_members):
+    if before.gone and {member.member for member in after.members} & set(before.gone):
         return None
     return replace(
         before,
         members=before.members + after.members,
-        removed_members=before.removed_members + after.removed_members,
+        gone=before.gone + after.gone,
         agents=before.agents + after.agents,
         actors=before.actors + after.actors,
         locations=before.locations + after.locations,
         registry=after.registry or before.registry,
         configuration=after.configuration or before.configuration,
-        announcements=before.announcements + after.announcements,
+        said=before.said + after.said,
         hosts=before.hosts + after.hosts,
     )

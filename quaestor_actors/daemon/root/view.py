@@ -102,7 +102,7 @@ class RootView:
         for name in gone:
             self.members.pop(name, None)
         return (
-            TreeChanged(members=tuple(map(self._with_health_check_status, message.members)), removed_members=gone)
+            TreeChanged(members=tuple(map(self._with_health_check_status, message.members)), gone=gone)
             if message.members or gone
             else None
         )
@@ -136,7 +136,7 @@ class RootView:
         """Return a tree change that announces where an actor listens, or why it cannot listen."""
         if message.error:
             self._events.record_listen_error(message.name, message.error)
-        return TreeChanged(announcements=(message.error or f"{message.name} on {message.address}",))
+        return TreeChanged(said=(message.error or f"{message.name} on {message.address}",))
 
     def set_configuration(self, configuration: ConfigurationView) -> TreeChanged:
         """Store the status of the latest configuration, and return it as a tree change."""
@@ -230,7 +230,7 @@ class RootView:
         gone = tuple(name for name in self.members if _get_supervisor_name(name) not in agents)
         for name in gone:
             del self.members[name]
-        return TreeChanged(removed_members=gone) if gone else None
+        return TreeChanged(gone=gone) if gone else None
 
     def collect_actor_and_agent_changes(self, agents: ClusterAgents) -> TreeChanged | None:
         """Return the changes of actors and agents since the last call, and record the events of actors.

@@ -103,9 +103,7 @@ class ClusterShutdown:
         one beside Ctrl+C, must not send two.
         """
         is_ending, attempts = False, _ShutdownAttempts()
-        while not processes.wait_for_exit(
-            launcher, timeout_s=POLL_INTERVAL_S if is_ending or attempts.root_silent_since else 0
-        ):
+        while not processes.wait(launcher, timeout_s=POLL_INTERVAL_S if is_ending or attempts.root_silent_since else 0):
             if not is_cluster_alive(self.directory):
                 # Its process may stay for as long as one of its threads waits for a file system.
                 return
@@ -122,7 +120,7 @@ class ClusterShutdown:
                     ):
                         _send_signal(launcher, signal.SIGTERM)
                         attempts.launcher_signal_count += 1
-                        processes.wait_for_exit(launcher, timeout_s=POLL_INTERVAL_S)
+                        processes.wait(launcher, timeout_s=POLL_INTERVAL_S)
                     self.on_accepted()
                 attempts.root_silent_since = None
                 is_ending = _is_root_stopping(tree)
@@ -174,7 +172,7 @@ class ClusterShutdown:
             Whether the root has not done so.
         """
         actors, root, answered_at = self._watch_actor_system(), None, time.monotonic()
-        while actors is not None and (root is None or not processes.wait_for_exit(root, timeout_s=POLL_INTERVAL_S)):
+        while actors is not None and (root is None or not processes.wait(root, timeout_s=POLL_INTERVAL_S)):
             try:
                 if root is None:
                     answer = request_shutdown(self.directory, with_members=self.with_members, force=self.force)
@@ -216,7 +214,7 @@ class ClusterShutdown:
 
     def _kill_actor_system(self, actors: WatchedProcess) -> None:
         _send_signal(actors, signal.SIGKILL)
-        has_ended = processes.wait_for_exit(actors, timeout_s=EXIT_AFTER_KILL_TIMEOUT_S)
+        has_ended = processes.wait(actors, timeout_s=EXIT_AFTER_KILL_TIMEOUT_S)
         processes.forget(actors)
         if not has_ended:
             raise OperationError(f"cannot end the actors of {self.directory.name} (pid {actors.process.pid})")

@@ -294,7 +294,7 @@ def test__answers_are_kept_only_as_long_as_their_questions_may_come_again(monkey
         def set_message_handler(self, handler: Any) -> None:
             self.take = handler
 
-        def post(self, message: Any) -> None:
+        def post_to_daemon(self, message: Any) -> None:
             posted.append(message["answer"])
 
     now, posted = [100.0], []

@@ -111,7 +111,7 @@ class RealMachine:
         return watched
 
     def ended(self, watched: WatchedProcess) -> WatchedProcess:
-        assert processes.wait_for_exit(watched, timeout_s=10)
+        assert processes.wait(watched, timeout_s=10)
         return watched
 
     def child_of(self, watched: WatchedProcess) -> int:
@@ -121,7 +121,7 @@ class RealMachine:
         wait_until(lambda: not self.lives(pid), what=f"{pid} to end")
 
     def lives(self, pid: int) -> bool:
-        return processes.read_start_ticks(pid) is not None
+        return processes.start_ticks(pid) is not None
 
     @contextmanager
     def stranger(self, *, shares_port: bool = False) -> Iterator[tuple[int, int]]:
@@ -221,16 +221,16 @@ def machine(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Machine]
 
 
 @pytest.mark.parametrize(
-    ("what", "reason", "is_normal"),
+    ("what", "reason", "normal"),
     [
         ("exits with 0", "exited with code 0", True),
         ("exits with 3", "exited with code 3", False),
         ("aborts", "killed by SIGABRT", False),
     ],
 )
-def test__end__has_the_exit_code_or_the_signal(machine: Machine, what: str, reason: str, is_normal: bool) -> None:  # noqa: FBT001 - a parameter of the table
+def test__end__has_the_exit_code_or_the_signal(machine: Machine, what: str, reason: str, normal: bool) -> None:  # noqa: FBT001 - a parameter of the table
     ending = machine.processes.reap(machine.ended(machine.start(what)))
-    assert (ending.reason, ending.is_normal) == (reason, is_normal)
+    assert (ending.reason, ending.normal) == (reason, normal)
 
 
 @pytest.mark.parametrize(
@@ -316,7 +316,7 @@ def test__reap__ends_what_is_left_of_the_group(machine: Machine) -> None:
     watched = machine.ended(machine.start("leaves a child"))
     child = machine.child_of(watched)
     assert machine.lives(child)
-    assert machine.processes.reap(watched).is_normal
+    assert machine.processes.reap(watched).normal
     machine.ends(child)
 
 
@@ -332,7 +332,7 @@ def test__adopted__its_end_is_never_normal_and_its_group_is_ended(machine: Machi
     child = machine.child_of(watched)
     machine.processes.kill(watched)
     ending = machine.processes.reap(machine.ended(watched))
-    assert (ending.reason, ending.is_normal) == (
+    assert (ending.reason, ending.normal) == (
         "ended; exit status unknown, as an earlier supervisor had started it",
         False,
     )
@@ -368,7 +368,7 @@ def test__watch_pid__names_the_process(machine: Machine) -> None:
 def test__signal__to_a_group_that_has_ended__does_nothing(machine: Machine) -> None:
     watched = machine.ended(machine.start("exits with 0"))
     machine.processes.signal_group(watched, signal.SIGTERM)
-    assert machine.processes.reap(watched).is_normal
+    assert machine.processes.reap(watched).normal
 
 
 def test__find_tagged__finds_live_leaders_by_the_beginning(machine: Machine) -> None:
@@ -436,10 +436,10 @@ def test__port__is_taken_by_the_process_that_listens(machine: Machine) -> None:
         assert machine.ports.is_taken("localhost", port)
         holder = machine.ports.holder_of(port)
         assert holder.pid == pid
-        assert holder.description.startswith(f"pid {pid} (")
+        assert holder.text.startswith(f"pid {pid} (")
     assert not machine.ports.is_taken("localhost", port)
     nobody = machine.ports.holder_of(port)
-    assert (nobody.pid, nobody.description) == (None, "a process of another user")
+    assert (nobody.pid, nobody.text) == (None, "a process of another user")
 
 
 @pytest.mark.parametrize("shares_port", [True, False])
@@ -461,3 +461,11 @@ def test__process__listens_on_its_own_port_alone(machine: Machine) -> None:
 def test__free_port__is_not_taken(machine: Machine) -> None:
     port = machine.ports.free_port("localhost")
     assert not machine.ports.is_taken("localhost", port)
+
+
+def test__fake__has_the_names_of_the_real_functions() -> None:
+    """Users pass either to the same code."""
+    only_for_tests = {"alive", "zombies", "open_descriptors", "process", "is_readable", "listener"}
+    only_for_tests |= {"start", "fork", "exit", "crash", "send", "close", "disown"}
+    names = {name for name in vars(FakeProcesses) if not name.startswith("_")} - only_for_tests
+    assert {name for name in names if not hasattr(processes, name) and not hasattr(ports, name)} == set()

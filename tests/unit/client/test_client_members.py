@@ -69,7 +69,7 @@ def test__member_that_fails__is_ejected_for_all_clients_and_comes_back(make_fiel
 
     def is_ejected_by_the_balancer():
         channel.try_call()
-        other.balancers.watches.get_or_create("Worker").use(time.monotonic())
+        other.balancers.watches.get_or_create("Worker").keep_active(time.monotonic())
         return any(member.share == 0 for member in choice.listed_members)
 
     wait_until(is_ejected_by_the_balancer, what="the ejection")

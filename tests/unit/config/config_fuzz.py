@@ -191,7 +191,7 @@ def check_loaded(loaded: LoadedClusterConfig) -> None:
 def _check_agent(agent: AgentSpec, spec: ClusterSpec) -> None:
     rules: Any = build_member_rules(agent, spec, cpu_count=2)
     assert rules.start_concurrency > 0
-    assert rules.backoff.compute_delay_s(100, 0.5) >= 0
+    assert rules.backoff.delay_s(100, 0.5) >= 0
     assert not agent.ports or agent.process_count in {0, len(agent.ports)}
     for port in agent.ports or (5161,):
         assert len(build_registrations(agent, port, 1)) in {0, len(agent.service_names)}

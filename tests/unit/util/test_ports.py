@@ -20,7 +20,7 @@ def test__taken_port__of_either_loopback_address__names_its_process(address: str
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     with socket.create_server((address, port), family=family):
         assert ports.is_taken("localhost", port)
-        assert ports.holder_of(port).description.startswith(f"pid {os.getpid()} (")
+        assert ports.holder_of(port).text.startswith(f"pid {os.getpid()} (")
     assert not ports.is_taken("localhost", port)
 
 

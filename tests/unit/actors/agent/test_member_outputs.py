@@ -17,7 +17,7 @@ from quaestor_actors.actors.agent.member_outputs import MAX_ERROR_LINE_AGE_S, En
 from quaestor_actors.actors.event_ring import EventRecorder
 from quaestor_actors.adapters.members.processes import ProcessExit
 
-FAILED = ProcessExit(reason="exited with code 3", is_normal=False)
+FAILED = ProcessExit(reason="exited with code 3", normal=False)
 NAME = "Worker/1"
 
 
@@ -100,7 +100,7 @@ def test__error_long_before_the_end__is_not_why(
 )
 def test__ended_from_outside__no_error_is_why(watched: MemberLogFiles, member: AppendingProcess, reason: str) -> None:
     member.says("Error: no more cheese")
-    assert error_of(watched.take_last_output(NAME), ProcessExit(reason=reason, is_normal=False)) == ""
+    assert error_of(watched.take_last_output(NAME), ProcessExit(reason=reason, normal=False)) == ""
 
 
 def test__taken_over_and_silent__the_last_line_is_from_this_process(

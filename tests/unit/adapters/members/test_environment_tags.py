@@ -76,7 +76,7 @@ def test__child_in_a_session_of_its_own__is_not_the_member(house: House, script:
 def test__child_that_has_outlived_the_member__is_not_the_member(house: House, script: str) -> None:
     watched, child = house.start(script)
     processes.kill(watched)
-    assert processes.wait_for_exit(watched, timeout_s=10)
+    assert processes.wait(watched, timeout_s=10)
     processes.reap(watched)
     assert house.found() == []
     assert read_start_ticks(child) is not None

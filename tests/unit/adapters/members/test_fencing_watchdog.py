@@ -86,7 +86,7 @@ class Place:
                     stream.close()
         for each in {each.process: each for each in self.wardens}.values():
             processes.kill(each)
-            assert processes.wait_for_exit(each, timeout_s=WAIT_S)
+            assert processes.wait(each, timeout_s=WAIT_S)
 
 
 @pytest.fixture
@@ -169,10 +169,10 @@ def test__warden__is_the_only_one_and_ends_when_nothing_floats(place: Place) -> 
     wait_until(lambda: fencing_watchdog._find_running_watchdog(place.directory), WAIT_S, "it to be at work")
     assert place.start_warden().process == first.process
     place.remember(ends_in_s=600.0)
-    assert processes.wait_for_exit(first, timeout_s=WAIT_S)
+    assert processes.wait(first, timeout_s=WAIT_S)
     second = place.start_warden()
     assert second.process != first.process
-    assert processes.wait_for_exit(second, timeout_s=WAIT_S)
+    assert processes.wait(second, timeout_s=WAIT_S)
 
 
 def test__warden_that_finds_another_running_warden__ends(place: Place) -> None:
@@ -180,4 +180,4 @@ def test__warden_that_finds_another_running_warden__ends(place: Place) -> None:
     place.start_warden()
     wait_until(lambda: fencing_watchdog._find_running_watchdog(place.directory), WAIT_S, "it to be at work")
     (place.directory / fencing_watchdog.LOCK_FILE_NAME).write_text("")
-    assert processes.wait_for_exit(place.start_warden(), timeout_s=WAIT_S)
+    assert processes.wait(place.start_warden(), timeout_s=WAIT_S)

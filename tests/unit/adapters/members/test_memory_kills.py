@@ -18,7 +18,7 @@ from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.spec import AgentSpec
 
 PID = 77
-KILLED = ProcessExit(reason="killed by SIGKILL", is_normal=False, peak_bytes=300 << 20)
+KILLED = ProcessExit(reason="killed by SIGKILL", normal=False, peak_bytes=300 << 20)
 BY_THE_KERNEL = "killed for memory at 300 MB: the machine or its control group had none left"
 
 
@@ -64,14 +64,14 @@ def test__kernel_s_log__says_who_it_was_and_how_large(counter: Path, monkeypatch
     logged(monkeypatch, {PID: 210 << 20})
     assert kills.explain_exit(KILLED, PID + 1) == KILLED, "killed by hand just after another process was for memory"
     assert kills.explain_exit(KILLED, PID).reason.startswith("killed for memory at 210 MB: ")
-    unknown = ProcessExit(reason=processes.UNKNOWN_EXIT_REASON, is_normal=False)
+    unknown = ProcessExit(reason=processes.UNKNOWN_EXIT_REASON, normal=False)
     assert kills.explain_exit(unknown, PID).reason.startswith("killed for memory at 210 MB: ")
 
 
 def test__end_that_another_process_knows__is_not_guessed(counter: Path) -> None:
     kills = OomKillDetector(counter)
     counted(counter, 8)
-    unknown = ProcessExit(reason=processes.UNKNOWN_EXIT_REASON, is_normal=False)
+    unknown = ProcessExit(reason=processes.UNKNOWN_EXIT_REASON, normal=False)
     assert kills.explain_exit(unknown, PID) == unknown
 
 
@@ -79,7 +79,7 @@ def test__end_that_another_process_knows__is_not_guessed(counter: Path) -> None:
 def test__other_end_at_that_time__is_left_alone(counter: Path, reason: str) -> None:
     kills = OomKillDetector(counter)
     counted(counter, 8)
-    ending = ProcessExit(reason=reason, is_normal=False, peak_bytes=1)
+    ending = ProcessExit(reason=reason, normal=False, peak_bytes=1)
     assert kills.explain_exit(ending, PID) == ending
     assert kills.explain_exit(KILLED, PID).reason == BY_THE_KERNEL, "that kill is still to be explained"
 
@@ -123,7 +123,7 @@ def test__real_kill_by_the_kernel__has_the_size(group: Path, tmp_path: Path, is_
         build_launch_spec(spec, 1), member="m", port=None, environment=os.environ, log_path=tmp_path / "log"
     )
     try:
-        assert processes.wait_for_exit(member, timeout_s=60)
+        assert processes.wait(member, timeout_s=60)
     finally:
         processes.signal_group(member, signal.SIGKILL)
         ending = processes.reap(member)

@@ -72,7 +72,7 @@ SLEEP = AgentSpec(agent_type="Worker", executable="/bin/sleep", arguments="1000"
 
 
 def ending(watched: WatchedProcess) -> ProcessExit:
-    assert processes.wait_for_exit(watched, timeout_s=10)
+    assert processes.wait(watched, timeout_s=10)
     return processes.reap(watched)
 
 
@@ -184,17 +184,17 @@ def test__end__makes_the_descriptor_readable(nursery: Nursery) -> None:
 )
 def test__ending__has_the_exit_code_or_the_signal(nursery: Nursery, script: str, reason: str, code: int) -> None:
     assert replace(ending(nursery.spawn(script)), peak_bytes=None) == ProcessExit(
-        reason=reason, is_normal=code == 0, code=code
+        reason=reason, normal=code == 0, code=code
     )
 
 
 def test__reap__ends_what_is_left_of_the_group(nursery: Nursery) -> None:
     watched = nursery.spawn("trap '' TERM; sleep 1000 & echo $!")
-    assert processes.wait_for_exit(watched, timeout_s=10)
+    assert processes.wait(watched, timeout_s=10)
     grandchild = int(wait_until(nursery.log.read_text, what="the grandchild's pid"))
     assert psutil.pid_exists(grandchild)
     processes.reap(watched)
-    wait_until(lambda: processes.read_start_ticks(grandchild) is None, what="the grandchild to end")
+    wait_until(lambda: processes.start_ticks(grandchild) is None, what="the grandchild to end")
 
 
 def test__watch__of_the_same_process_only(nursery: Nursery) -> None:
@@ -205,7 +205,7 @@ def test__watch__of_the_same_process_only(nursery: Nursery) -> None:
     other = ProcessId(pid=watched.process.pid, start_ticks=watched.process.start_ticks + 1)
     assert processes.watch(other) is None
     processes.signal_group(watched, signal.SIGKILL)
-    assert processes.wait_for_exit(watched, timeout_s=10)
+    assert processes.wait(watched, timeout_s=10)
     assert processes.watch(watched.process) is None, "a zombie is no live process"
     processes.reap(watched)
     assert processes.watch(watched.process) is None
@@ -213,7 +213,7 @@ def test__watch__of_the_same_process_only(nursery: Nursery) -> None:
 
 def test__signal__to_an_ended_group__does_nothing(nursery: Nursery) -> None:
     watched = nursery.spawn("exit 0")
-    assert processes.wait_for_exit(watched, timeout_s=10)
+    assert processes.wait(watched, timeout_s=10)
     processes.signal_group(watched, signal.SIGTERM)
     assert ended(watched) == "exited with code 0"
 
@@ -229,9 +229,9 @@ def test__find_tagged__finds_the_session_leader(nursery: Nursery) -> None:
 
 def test__find_tagged__of_an_ended_leader__does_not_take_its_child_for_it(nursery: Nursery) -> None:
     watched = nursery.spawn("sleep 1000 & echo $!", member="left Worker/1 3")
-    assert processes.wait_for_exit(watched, timeout_s=10)
+    assert processes.wait(watched, timeout_s=10)
     grandchild = int(nursery.log.read_text())
-    assert processes.read_start_ticks(grandchild) is not None
+    assert processes.start_ticks(grandchild) is not None
     assert not processes.find_tagged("left ")
     processes.reap(watched)
 
@@ -255,12 +255,12 @@ def test__adopted_process__its_end_is_not_normal_and_its_group_is_ended(tmp_path
     adopted = processes.watch(ProcessId(pid=pid, start_ticks=ticks))
     assert adopted is not None
     grandchild = int(wait_until(lambda: log.exists() and log.read_text(), what="the grandchild's pid"))
-    assert processes.read_start_ticks(grandchild) is not None
+    assert processes.start_ticks(grandchild) is not None
     os.kill(pid, signal.SIGTERM)
     assert ending(adopted) == ProcessExit(
-        reason="ended; exit status unknown, as an earlier supervisor had started it", is_normal=False
+        reason="ended; exit status unknown, as an earlier supervisor had started it", normal=False
     )
-    wait_until(lambda: processes.read_start_ticks(grandchild) is None, what="the grandchild to end")
+    wait_until(lambda: processes.start_ticks(grandchild) is None, what="the grandchild to end")
 
 
 def test__rss__of_live_and_ended_processes(nursery: Nursery) -> None:
@@ -269,7 +269,7 @@ def test__rss__of_live_and_ended_processes(nursery: Nursery) -> None:
     # A program that has just been started has a page or two.
     wait_until(lambda: 100_000 < (processes.rss_bytes(pid) or 0) < 100_000_000, what="memory")
     processes.signal_group(watched, signal.SIGKILL)
-    assert processes.wait_for_exit(watched, timeout_s=10)
+    assert processes.wait(watched, timeout_s=10)
     assert processes.rss_bytes(pid) is None, "a zombie has no memory"
     processes.reap(watched)
     assert processes.rss_bytes(pid) is None
@@ -310,7 +310,7 @@ def test__spawn__log_is_private_and_appended_to(tmp_path: Path) -> None:
 def test__spawn__without_standard_descriptors__gives_the_member_its_own(tmp_path: Path, descriptor: int) -> None:
     log = tmp_path / "log"
     code = f"import os\nos.close({descriptor})\n{ADOPTED.replace('print', 'str')}\n"
-    code += "processes.wait_for_exit(watched, timeout_s=9)"
+    code += "processes.wait(watched, timeout_s=9)"
     script = "-c 'echo out; echo err >&2; cat'"
     subprocess.run([sys.executable, "-c", code, script, str(log)], check=True, timeout=20)
     assert log.read_text() == "out\nerr\n"

@@ -127,7 +127,7 @@ def test__warden__another_one_starts(tmp_path: Path, stored: tuple[ProcessId, st
     started = fencing_watchdog.ensure_watchdog(tmp_path)
     assert started.process.pid != stored[0].pid
     processes.kill(started)
-    assert processes.wait_for_exit(started, timeout_s=30)
+    assert processes.wait(started, timeout_s=30)
     processes.reap(started)
 
 

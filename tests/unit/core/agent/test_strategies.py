@@ -161,7 +161,7 @@ def test__backoff__same_draw__differs_between_members() -> None:
 
 
 def test__backoff__many_failures__stays_at_the_cap() -> None:
-    assert RULES.backoff.compute_delay_s(10_000) == 4.0
+    assert RULES.backoff.delay_s(10_000) == 4.0
 
 
 def test__stable_period_of_serving__forgives_failures() -> None:

@@ -67,11 +67,11 @@ def test__server_that_counts_its_calls__each_counts_once():
     count(traffic, ONE, answered=52, failed=51)
     report(traffic, {ONE: CallCounts(3, 1)})
     report(traffic, {ONE: CallCounts(3, 3)}, has_caller_errors=True)
-    assert (traffic.describe(ONE).total, traffic.counts_failures(ONE)) == (CallCounts(3, 1), True)
+    assert (traffic.get_error_stats(ONE).total, traffic.counts_failures(ONE)) == (CallCounts(3, 1), True)
     # A successor on the same port counts from 0.
     count(traffic, ONE, answered=1, failed=0)
     count(traffic, ONE, answered=2, failed=0)
-    assert traffic.describe(ONE).total == CallCounts(4, 1)
+    assert traffic.get_error_stats(ONE).total == CallCounts(4, 1)
 
 
 def test__failures_that_only_clients_see__count_too():
@@ -79,10 +79,10 @@ def test__failures_that_only_clients_see__count_too():
     count(traffic, ONE, answered=0, failed=0)
     report(traffic, {ONE: CallCounts(2, 2)})
     count(traffic, ONE, answered=0, failed=7)
-    assert traffic.describe(ONE).total == CallCounts(7, 7)
+    assert traffic.get_error_stats(ONE).total == CallCounts(7, 7)
     # The server's other five were those of a client that reports nothing.
     report(traffic, {ONE: CallCounts(3, 3)}, now=6.0)
-    assert traffic.describe(ONE).total == CallCounts(10, 10)
+    assert traffic.get_error_stats(ONE).total == CallCounts(10, 10)
 
 
 def test__affinity__ejects_only_a_member_that_fails_nearly_all_calls():
@@ -95,7 +95,7 @@ def test__service_without_calls_for_a_minute__has_no_ejected_member():
     traffic = traffic_of(ONE, TWO)
     report(traffic, {ONE: CallCounts(20, 20), TWO: CallCounts(20, 0)})
     traffic.advance(59.0)
-    assert traffic.describe(ONE).ejection
+    assert traffic.get_error_stats(ONE).ejection
     assert [type(each) for each in traffic.advance(60.0)] == [LocationRestored, SharesChanged]
     assert not traffic.needs_ticks
 

@@ -16,8 +16,8 @@ RULES = MemberRules(backoff=Backoff(initial_s=0.5, jitter=0.0, stable_s=30.0))
 
 def test__restart__counts_until_the_period_is_over() -> None:
     intensity = Intensity(limit=1, period_s=60.0)
-    assert intensity.filter_recent_restarts((100.0,), 159.9) == (100.0,)
-    assert intensity.filter_recent_restarts((100.0,), 160.0) == ()
+    assert intensity.recent((100.0,), 159.9) == (100.0,)
+    assert intensity.recent((100.0,), 160.0) == ()
 
 
 def test__member_that_served_for_the_stable_time_and_then_fell_ill__fails_for_the_first_time() -> None:

@@ -59,7 +59,7 @@ def test__member__has_its_fields_beside_the_message() -> None:
 
 
 def test__time__is_rfc_3339_in_utc() -> None:
-    (line,) = told(TreeChanged(announcements=("hello",)))
+    (line,) = told(TreeChanged(said=("hello",)))
     assert pytest.approx(len("2026-11-21T20:38:22.512Z")) == len(line["time"])
     assert (line["time"][10], line["time"][-1]) == ("T", "Z")
 
@@ -102,7 +102,7 @@ def test__time__is_rfc_3339_in_utc() -> None:
             "registry",
             "warning",
         ),
-        (TreeChanged(announcements=("the port is taken",)), "cluster", "info"),
+        (TreeChanged(said=("the port is taken",)), "cluster", "info"),
     ],
 )
 def test__every_kind_of_change__is_one_json_object(change: TreeChanged, kind: str, level: str) -> None:

@@ -40,7 +40,7 @@ def test__members_that_must_end__are_ended_and_named(tmp_path: Path) -> None:
     ]
     assert [processes.reap(each).reason for each in (first, second)] == ["killed by SIGTERM"] * 2
     for each in (kept, foreign):
-        assert not processes.wait_for_exit(each, timeout_s=0)
+        assert not processes.wait(each, timeout_s=0)
         processes.kill(each)
         processes.reap(each)
     assert not leftover_members.stop_leftover_members(SPEC, tmp_path, print_line=messages.append)

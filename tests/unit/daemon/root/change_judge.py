@@ -112,7 +112,7 @@ class Judge:
 
     def _has_succeeded(self, step: Agent) -> bool:
         runs = (each for each in self._cluster.runs if (each.role, each.program) == (step.role, step.program))
-        return any(each.process.ending is not None and each.process.ending.is_normal for each in runs)
+        return any(each.process.ending is not None and each.process.ending.normal for each in runs)
 
     def _is_announced(self, member: str, subjects: set[str]) -> bool:
         """Return whether a plan has said something about a member, or about its agent before `scale` added it."""
