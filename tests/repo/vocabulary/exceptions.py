@@ -12,7 +12,7 @@ EXCEPTIONS = {
         Actor._surroundings FakeProcesses.spawn_faults
         EtcdStore.lease_state EtcdStore.range MemoryStore.lease_state MemoryStore.range
         find_remains holder_of rss_bytes
-        TreeChanged.gone
+        Intensity.recent
     """,
     "Fields of wire messages travel by name, between hosts, daemons and members of different versions": """
         ActorAvailability.trouble ConfigurationView.former CoordinationView.trouble FindActorReply.standing

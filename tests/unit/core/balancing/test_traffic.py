@@ -67,11 +67,11 @@ def test__server_that_counts_its_calls__each_counts_once():
     count(traffic, ONE, answered=52, failed=51)
     report(traffic, {ONE: CallCounts(3, 1)})
     report(traffic, {ONE: CallCounts(3, 3)}, has_caller_errors=True)
-    assert (traffic.get_error_stats(ONE).total, traffic.counts_failures(ONE)) == (CallCounts(3, 1), True)
+    assert (traffic.get_error_stats(ONE).total_calls, traffic.counts_failures(ONE)) == (CallCounts(3, 1), True)
     # A successor on the same port counts from 0.
     count(traffic, ONE, answered=1, failed=0)
     count(traffic, ONE, answered=2, failed=0)
-    assert traffic.get_error_stats(ONE).total == CallCounts(4, 1)
+    assert traffic.get_error_stats(ONE).total_calls == CallCounts(4, 1)
 
 
 def test__failures_that_only_clients_see__count_too():
@@ -79,10 +79,10 @@ def test__failures_that_only_clients_see__count_too():
     count(traffic, ONE, answered=0, failed=0)
     report(traffic, {ONE: CallCounts(2, 2)})
     count(traffic, ONE, answered=0, failed=7)
-    assert traffic.get_error_stats(ONE).total == CallCounts(7, 7)
+    assert traffic.get_error_stats(ONE).total_calls == CallCounts(7, 7)
     # The server's other five were those of a client that reports nothing.
     report(traffic, {ONE: CallCounts(3, 3)}, now=6.0)
-    assert traffic.get_error_stats(ONE).total == CallCounts(10, 10)
+    assert traffic.get_error_stats(ONE).total_calls == CallCounts(10, 10)
 
 
 def test__affinity__ejects_only_a_member_that_fails_nearly_all_calls():
