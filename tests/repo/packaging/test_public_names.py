@@ -4,7 +4,14 @@ from __future__ import annotations
 
 from itertools import takewhile
 
+import pytest
 from repo.packaging.public_names import find, list_arguments, read_released
+
+from quaestor_actors.actors.messages.launcher import TreeChanged
+from quaestor_actors.adapters.members.processes import ProcessExit
+from quaestor_actors.core.restart import Backoff, Intensity
+from quaestor_actors.util.ports import PortHolder
+from quaestor_actors.worker.throughput import Throughput
 
 
 def accepts(today: list[str], released: list[str]) -> bool:
@@ -27,3 +34,18 @@ def test__released_names__exist_and_take_their_arguments() -> None:
             if not accepts(today, released):
                 errors.append(f"{name} took {released}, and takes {today}")
     assert errors == []
+
+
+@pytest.mark.parametrize(
+    ("kind", "attributes"),
+    [
+        (Backoff, "cap_s delay_s factor initial_s jitter stable_s"),
+        (Intensity, "limit period_s recent"),
+        (PortHolder, "pid text"),
+        (ProcessExit, "code normal peak_bytes reason"),
+        (Throughput, "busy ended_per_s failed_per_s"),
+        (TreeChanged, "actors agents configuration gone hosts locations members registry said"),
+    ],
+)
+def test__objects_that_users_get_but_do_not_import__keep_their_attributes(kind: type, attributes: str) -> None:
+    assert set(attributes.split()) - {*dir(kind), *kind.__annotations__} == set()

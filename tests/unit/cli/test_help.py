@@ -65,7 +65,7 @@ def test__documentation__shows_valid_commands() -> None:
 
 @pytest.mark.parametrize("verb", ALL, ids=" ".join)
 def test__help__has_a_short_and_a_long_option(verb: tuple[str, ...]) -> None:
-    assert quaestor(*verb, "-h").out == quaestor(*verb, "--help").out
+    assert quaestor(*verb, "-h") == quaestor(*verb, "--help")
 
 
 def test__overview__names_every_verb_on_one_screen() -> None:
