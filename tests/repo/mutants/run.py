@@ -8,7 +8,7 @@ A fault that no test notices is a hole in the tests. A stale patch is named, and
 both cases.
 
 The test that noticed a fault is remembered, and tried first the next time. Only when it does not notice any more, all
-tests of the fault are run.
+tests of the fault are run, the long ones last.
 """
 
 from __future__ import annotations
@@ -26,6 +26,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from importlib.util import cache_from_source
 from pathlib import Path
+
+import pytest
 
 from repo.mutants.faults import FAULTS
 from repo.mutants.planting import ROOT, Fault, StalePatchError
@@ -98,15 +100,17 @@ def plant(fault: Fault, patched: str) -> Outcome:
         path.write_text(patched)
         memory = MEMORY / re.sub(r"\W+", "-", fault.name)
         is_remembered = (memory / "v" / "cache" / "lastfailed").exists()
-        caught_by = _first_failure(fault, Path(directory), memory, "--last-failed")
+        caught_by = _first_failure(fault, Path(directory), memory, "--last-failed", "-m", "not long")
         if caught_by is None and is_remembered:
-            caught_by = _first_failure(fault, Path(directory), memory, "--cache-clear")
+            caught_by = _first_failure(fault, Path(directory), memory, "--cache-clear", "-m", "not long")
+        if caught_by is None:
+            caught_by = _first_failure(fault, Path(directory), memory, "--cache-clear", "-m", "long")
     return Outcome(fault=fault, caught_by=caught_by, seconds=time.monotonic() - began)
 
 
-def _first_failure(fault: Fault, directory: Path, memory: Path, choice: str) -> str | None:
+def _first_failure(fault: Fault, directory: Path, memory: Path, *choice: str) -> str | None:
     # Not `python -m pytest`, which would find the package without the fault in the current folder.
-    command = [Path(sys.executable).with_name("pytest"), "-q", "-x", "--no-header", "--tb=no", "-m", "not long", choice]
+    command = [Path(sys.executable).with_name("pytest"), "-q", "-x", "--no-header", "--tb=no", *choice]
     variables = {
         "PYTHONPATH": str(directory),
         # Likewise, for the processes that tests start.
@@ -123,7 +127,7 @@ def _first_failure(fault: Fault, directory: Path, memory: Path, choice: str) -> 
         check=False,
     )
     found = _FIRST_FAILURE.search(answer.stdout) or _BROKEN_CONFTEST.search(answer.stderr)
-    if found is None and answer.returncode != 0:
+    if found is None and answer.returncode not in {pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED}:
         raise RuntimeError(f"the tests of {fault.name!r} did not run: {answer.stdout}{answer.stderr}")
     return found[1] if found else None
 

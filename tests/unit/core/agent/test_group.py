@@ -290,6 +290,13 @@ def test__scale_down_and_up__late_facts_of_the_old_process__are_dropped() -> Non
     assert story.group.members["W/2"].restarts == 0
 
 
+def test__scale_down_and_up__member_that_waits_for_its_start__keeps_its_last_incarnation() -> None:
+    story = Story().serving(1, 2).feed(MembersReconfigured(configured_fingerprints=by_name("f1", 1))).exited(2)
+    story.feed(StartAll(can_start_members=False, is_fresh_launch=False))
+    story.feed(MembersReconfigured(configured_fingerprints=by_name("f1", 2)))
+    assert (story.member(2).state, story.member(2).incarnation) == (PENDING, 1)
+
+
 def test__scale_up__gave_up__new_members_start() -> None:
     story = (
         Story(FRAGILE).serving(1, 2).exited(1, 2).feed(MembersReconfigured(configured_fingerprints=by_name("f1", 3)))

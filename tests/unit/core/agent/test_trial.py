@@ -191,6 +191,13 @@ def test__canary__others_keep_the_last_good_specification_until_all_may_change()
     assert story.of(SpawnProcess) == [to_successor_id("W/2")]
 
 
+def test__canary_of_two__only_one_more_member_follows_the_first() -> None:
+    story = Change(replace(SURGE, max_surge=3), members=4, max_members=2).successor_serves()
+    story.feed(DeadlinesDue(), after_s=5.0)
+    story.feed(MemberFactReported(member_id=to_successor_id("W/1"), fact=ProcessExited(incarnation=1, reason="ended")))
+    assert list(story.group.successors) == ["W/2"]
+
+
 def test__member_fails_late__the_change_stops() -> None:
     story = Change(members=2).successor_serves()
     story.feed(DeadlinesDue(), after_s=5.0).exited()
