@@ -53,10 +53,10 @@ FAULTS_OF_DNS = (
         tests=_ANSWERS,
     ),
     Fault(
-        name="dns: dnspython shuffles the addresses",
+        name="dns: the addresses lose their order",
         file="adapters/dns/answers.py",
-        old="prefer_truncation=True, want_shuffle=False",
-        new="prefer_truncation=True",
+        old="str(address)) for address in addresses]",
+        new="str(address)) for address in sorted(addresses, key=str)]",
         tests=_ANSWERS,
     ),
     Fault(
