@@ -39,7 +39,7 @@ class Sender:
     With several hosts the name includes the host, as in `Thermometer@a3`.
     """
     address: Any = field(default=None, repr=False)
-    """The Thespian address for an answer."""
+    """The sender's address in Thespian, the actor framework, to which answers are sent."""
     request_id: str = ""
     """The id of a program's request, or "" if no program waits for an answer."""
 
@@ -68,10 +68,10 @@ class Surroundings(Protocol):
         """Answer the message that is being handled."""
 
     def wake_in(self, seconds: float | None, key: str) -> None:
-        """Arrange, or cancel, a call of `on_wake`."""
+        """Have `on_wake(key)` called after `seconds`, or cancel that call if `seconds` is None."""
 
     def watch(self, descriptor: int, handler: Callable[[], None]) -> None:
-        """Call a handler whenever a file descriptor is readable."""
+        """Start watching a file descriptor, and call `handler` whenever it is readable."""
 
     def unwatch(self, descriptor: int) -> None:
         """Stop watching a descriptor."""
@@ -187,7 +187,7 @@ def requires(*capabilities: str) -> Callable[[Decorated], Decorated]:
 
 
 def required_by(actor_class: type[Actor]) -> tuple[str, ...]:
-    """Return the capabilities that `requires` has set for a class or for its base class."""
+    """Return the host capabilities that an actor class, or its base class, demands with `@requires`."""
     found: tuple[str, ...] = getattr(actor_class, _CAPABILITIES_ATTRIBUTE, ())
     return found
 

@@ -32,9 +32,9 @@ class ConfigFault:
     The file itself may be correct.
     """
     is_lack: bool = False
-    """Whether the error is a prerequisite for a part of the cluster that is missing on this machine.
+    """Whether the error says that this machine is missing something that a part of the cluster needs.
 
-    When the cluster starts, this is only a warning.
+    When the cluster starts, such an error is only a warning.
     """
 
     def __str__(self) -> str:
@@ -73,7 +73,7 @@ class ConfigError(QuaestorError):
 
     @property
     def may_pass(self) -> bool:
-        """Whether all errors may be temporary, so that the same files may be usable in a moment."""
+        """Whether all errors may be temporary, so that loading the unchanged files again may succeed."""
         return bool(self.faults) and all(problem.may_pass for problem in self.faults)
 
     def __reduce__(self) -> tuple[type[ConfigError], tuple[tuple[ConfigFault, ...], Any, Any]]:
@@ -97,7 +97,7 @@ class SpawnError(QuaestorError):
 
 
 class OperationError(QuaestorError):
-    """An operation has failed."""
+    """The general error for an operation that has failed at run time. The message says why."""
 
 
 class ActorClassError(QuaestorError):

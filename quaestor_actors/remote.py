@@ -52,7 +52,7 @@ It asks other hosts for at most a second.
 """
 
 CHECK_S = 0.1
-"""The seconds between two checks of whether the asked actor's address still exists."""
+"""The seconds between two checks that an actor's process still exists, while its answer is awaited."""
 
 RETRY_S = 0.1
 

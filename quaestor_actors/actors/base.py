@@ -1,12 +1,13 @@
 """The base classes of all actors, with crash reports, timers, file descriptor watching and logging.
 
 A `TreeActor` runs in a process of its own (`ProcessActor`), or shares the process of a carrier with other actors
-(`actors.carrier.CarriedActor`). `ProcessActor` works around three traps of Thespian:
+(`actors.carrier.CarriedActor`).
 
-- Thespian runs a handler that raises a second time, and sends the exception to the sender. Here the actor reports the
-  crash to its parent and ends.
-- A ThespianWatch lasts for one message. Here every message returns the current one.
-- Wakeups cannot be cancelled, and under load one in some thousands never comes. Here a timer descriptor replaces them.
+`ProcessActor` works around three problems of Thespian, the actor library. First, if a handler raises, Thespian runs it
+again and sends the exception to the sender; a `ProcessActor` instead reports the crash to its parent and ends. Second,
+Thespian watches file descriptors only until the next message, so a `ProcessActor` returns a new `ThespianWatch` after
+every message. Third, Thespian's timers cannot be cancelled, and under load one in some thousands never fires, so a
+`ProcessActor` uses a timer file descriptor.
 """
 
 from __future__ import annotations
@@ -42,13 +43,17 @@ from quaestor_actors.adapters.machine.descriptors import DescriptorSet
 from quaestor_actors.adapters.machine.timer import Timer
 
 MAX_BATCH_SIZE = 100
-"""The maximum number of messages in one batch. It keeps a batch well below the largest frame."""
+"""The maximum number of messages that are sent together in one batch.
+
+It keeps a batch well below the size limit of the transport.
+"""
 
 
 class TreeActor:
     """The base class of the actors in the supervision tree, each of which reports to its parent.
 
-    A subclass implements `receive`, and calls `begin` with the identity from its first message. It also has `send`.
+    A subclass implements `receive`, and calls `begin` with the identity from its first message. `ProcessActor` and
+    `CarriedActor` provide the `send` method.
     """
 
     env: ClassVar[ActorEnvironment] = ActorEnvironment()
@@ -174,7 +179,8 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
     def queue_message(self, process: ActorAddress, message: Any) -> None:
         """Queue a message for another actor, to be sent in a batch after the current handler returns.
 
-        A carrier and its parent have hundreds of messages for each other at once, and each frame is costly.
+        Batching saves time: a carrier and its parent exchange hundreds of messages at once, and each separate
+        transmission is costly.
         """
         batch = next((messages for address, messages in self._outgoing_batches if address == process), None)
         if batch is None:

@@ -1,10 +1,7 @@
-"""The carrier, an actor that runs many other actors in its process to save memory.
+"""The carrier, an actor that runs many other actors in its process to save 8 MB of memory for each.
 
-A process for each of them would take 8 MB.
-
-Each carried actor has its own identity, incarnation, wakeups and descriptors. An exception ends that actor alone. Its
-supervisor is still the one that created it, here the carrier's own parent, and it supervises a carried actor like any
-other.
+Each carried actor has its own identity, incarnation, timers and file descriptors, and an exception ends only that
+actor. The carrier does not supervise these actors: its parent creates them, and supervises them like any other child.
 """
 
 from __future__ import annotations

@@ -38,9 +38,10 @@ WAKE_KEY = "children"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChildActorPlan:
-    """The specification, class and first message from which a supervisor creates one child actor.
+    """Everything that a parent actor needs to create one child actor.
 
-    `first_message` builds the message for a given incarnation.
+    That is the child's supervision settings, its class, and `first_message`, a function that builds its start message
+    for a given incarnation.
     """
 
     spec: ChildSpec
@@ -49,10 +50,10 @@ class ChildActorPlan:
 
 
 class ChildActors:
-    """The child actors of one supervisor.
+    """Creates, watches and stops the child actors of one parent actor.
 
-    The supervisor passes each message that it does not know to `handle_lifecycle_message`, and calls `check_deadlines`
-    for the key WAKE_KEY. The callbacks notify it of changes.
+    The parent passes each message that it does not know to `handle_lifecycle_message`, and calls `check_deadlines` when
+    the timer `WAKE_KEY` fires. Callbacks notify the parent of changes.
     """
 
     def __init__(
@@ -77,7 +78,8 @@ class ChildActors:
     def start(self, plans: Sequence[ChildActorPlan], *, previous: Sequence[ChildActorPlan]) -> None:
         """Create all child actors.
 
-        The children in `previous` are created only to stop leftover processes.
+        `previous` has the plans of children that are no longer configured. They are created only to stop the processes
+        that they left running.
         """
         self._plans = {plan.spec.name: plan for plan in (*previous, *plans)}
         self.state = child_actors.create_supervisor_state(

@@ -1,6 +1,6 @@
-"""The clocks, random numbers, processes, ports and adapters through which actors reach the system.
+"""Defines `ActorEnvironment`, through which actors use clocks, random numbers, processes and ports.
 
-Actors reach it as `self.env`. Tests replace it before they create actors, to run all of them in one process with a
+Each actor has it as `self.env`. Tests replace it before they create actors, to run all actors in one process with a
 simulated clock.
 """
 
@@ -76,9 +76,9 @@ class ProcessOperations(Protocol):
         """Return the member processes whose environment tag has this prefix, each with the rest of its tag."""
 
     def find_remains(self, prefix: str) -> dict[ProcessId, str]:
-        """Return the orphaned processes of the members whose environment tag has this prefix.
+        """Return the orphans of the members whose environment tag starts with this prefix.
 
-        Each comes with the rest of its tag.
+        Each orphaned process is mapped to the part of its tag that follows the prefix.
         """
 
     def is_tagged(self, process: ProcessId, prefix: str) -> bool:
@@ -159,7 +159,7 @@ class ActorEnvironment:
     ports: PortOperations = ports
     get_newest_child_pid: Callable[[Any], int] = get_newest_child_pid
     read_activity: Callable[[ProcessId], ProcessActivity | None] = read_activity
-    """The function that returns the current activity of an actor's process, or None if it has ended."""
+    """The function that reads how busy an actor's process is, and returns None if the process has ended."""
     measure_own_busy_s: Callable[[], float] = measure_own_busy_s
     """The function that returns the seconds for which this process has been busy since it started."""
     measure_longest_cpu_wait_s: Callable[[int], float] = measure_longest_cpu_wait_s

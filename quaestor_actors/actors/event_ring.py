@@ -26,18 +26,18 @@ class EventRecorder:
     """Writes the events of an actor, and of what it supervises, to the actor's event log file."""
 
     def __init__(self, owner: TreeActor, path: Path) -> None:
-        """Create a recorder for an event log file, which reports write errors in the owner's log.
+        """Create a recorder that writes the events of the actor `owner` to a file, and logs write errors.
 
-        The owner gets `WAKE_KEY` while events wait, and calls `write(())`.
+        After a failed write, the actor's timer `WAKE_KEY` fires, and the actor must call `write(())` to retry.
         """
         self._owner = owner
         self._log = EventLog(path)
         self._pending_events: deque[Event] = deque(maxlen=MAX_PENDING_EVENTS)
         self._dropped_count = 0
         self._unconfirmed_events: tuple[Event, ...] = ()
-        """The events of a write that timed out and may still succeed.
+        """The events whose write to the file timed out, but may still succeed in the background.
 
-        Only repeating the call shows whether it has.
+        The recorder learns the outcome only by repeating the write with the same events.
         """
         self._retry_at = 0.0
 
@@ -49,7 +49,7 @@ class EventRecorder:
     def write(self, events: Iterable[Event]) -> None:
         """Append these events and any buffered ones to the event log file.
 
-        Only the first of several failures is logged.
+        If writing fails, the events stay buffered for a retry. Of consecutive failures, only the first is logged.
         """
         had_failed = bool(self._pending_events or self._unconfirmed_events)
         for event in events:

@@ -22,7 +22,7 @@ class PortListener:
     def __init__(self, owner: TreeActor, start: Callable[[], None], address: str) -> None:
         """Create the listener without opening the port.
 
-        The owner calls `listen` at its start, and for the key WAKE_KEY.
+        The actor must call `listen` when it starts, and again whenever its timer `WAKE_KEY` fires.
 
         Args:
             owner: the actor.

@@ -27,13 +27,13 @@ from quaestor_actors.errors import ActorClassError, MessageError
 from quaestor_actors.util.directory_names import resolve_release_directory
 
 DELIVERY_TIMEOUT_S = 5.0
-"""The seconds for which messages wait for an actor that is not running before they are undelivered."""
+"""The seconds that a message waits for a recipient that is not running, before its delivery fails."""
 
 LOOKUP_RETRY_INTERVAL_S = 0.2
 ADDRESS_CACHE_S = 1.0
 """The seconds for which a recipient's address is cached.
 
-A replaced actor may lose messages meanwhile.
+If the recipient is restarted in this time, messages to its old address may be lost.
 """
 
 _USER_WAKE_KEY_PREFIX = "own "
@@ -146,7 +146,7 @@ class UserActor(ProcessActor):
     def on_crash(self, reason: str) -> None:
         """Tell the sender of the current message that this actor has crashed.
 
-        The parent already has its report, so a new lookup finds the crash.
+        The parent was told first, so the sender's next address lookup already shows the crash.
         """
         if self._sender is not None:
             self._refuse_request(self._sender, f"{self.name} crashed: {reason}")

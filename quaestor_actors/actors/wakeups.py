@@ -10,7 +10,10 @@ from collections.abc import Hashable, Iterator
 from itertools import count
 
 _MAX_STALE_HEAP_ENTRIES = 64
-"""The number of outdated heap entries, beyond one for each key, above which the heap is rebuilt."""
+"""The number of outdated entries that the heap may hold before it is rebuilt.
+
+One more outdated entry is allowed for each key in the queue.
+"""
 
 
 class WakeupQueue:

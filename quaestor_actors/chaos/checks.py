@@ -26,9 +26,9 @@ MAX_STALE_ANSWER_S = 2.0
 Milliseconds are usual, but machines get busy.
 """
 BALANCER_CHECK_DELAY_S = 1.0
-"""The seconds without a report after which a balancer checks a location it has handed out.
+"""The seconds that a balancer waits for a report from a location that it has handed out, before it checks it.
 
-See docs/balancer.md.
+The chaos checks add this to the time for which a hung member may still be handed out. See docs/balancer.md.
 """
 MAX_DISCOVERY_OUTAGE_S = 5.0
 """The most seconds that clients may go without a discovery answer, unless a fault affects the balancer."""
@@ -46,10 +46,13 @@ class DiscoveryAnswer:
 
 
 class StaleAnswerChecker:
-    """The checker that the balancer hands out only live members, after a grace period for noticing a death.
+    """Checks that the balancer stops handing out a dead or hung member within a grace period.
 
-    A port is dead from the first snapshot in which no running process has it, until a snapshot in which one has it
-    again. An answer is judged with the next snapshot, so that those before and after it count.
+    It compares the ports in the balancer's answers with snapshots of the cluster's processes. A port counts as dead
+
+    from the first snapshot in which no process has it, until one has it again. Each answer is checked when the next
+
+    snapshot arrives, so that the processes both before and after the answer are known.
     """
 
     def __init__(self, *, response_timeout_s: float) -> None:
@@ -66,7 +69,7 @@ class StaleAnswerChecker:
         self.checks_valid_since = -math.inf
         """The time from which the balancer's answers must be correct again after a fault.
 
-        An earlier death counts from this time.
+        For a member that died before this time, the grace period starts at this time instead of at its death.
         """
 
     def add_answer(self, answer: DiscoveryAnswer) -> None:
@@ -113,9 +116,9 @@ class StaleAnswerChecker:
 
 
 def describe_duplicate_members(before: ProcessSnapshot, now: ProcessSnapshot) -> list[str]:
-    """Describe each member that has several live processes in two consecutive snapshots.
+    """Return a violation message for each member that has several processes in two consecutive snapshots.
 
-    A process that was just ending is in only one of them.
+    Two snapshots are required so that an old process that is just exiting does not count.
     """
     found = before.find_duplicate_members()
     lasting = {

@@ -1,6 +1,6 @@
-"""The test cluster into which `quaestor chaos` injects faults.
+"""Sets up, runs and removes the test cluster into which `quaestor chaos` injects faults.
 
-It covers the launcher, the directories and the processes.
+It creates the cluster's directories, starts its launcher, and finds and signals its processes.
 """
 
 from __future__ import annotations

@@ -32,9 +32,15 @@ from quaestor_actors.util import ports
 from quaestor_actors.util.etcd_program import find_any_etcd
 
 PREMATURE_EXITS_FILE = "ended-jobs"
-"""The file in which the test member `Jobs` reports child processes that ended too early."""
+"""The name of the file in which the test member from `chaos/jobs.py` reports a child process that has ended.
+
+Its children must live as long as the member, so each line in the file is a failure.
+"""
 _LOWEST_PORT, _HIGHEST_PORT = 10_000, 29_999
-"""The range of ports for the test cluster. It lies below the range from which the kernel assigns ports."""
+"""The lowest and the highest port that the test cluster may use.
+
+The range lies below the kernel's ephemeral ports, so that the kernel does not assign one of them meanwhile.
+"""
 
 _CLUSTER_CONFIG_OVERRIDES = {
     "heartBeatIntervalSeconds": "1",
@@ -49,9 +55,9 @@ _AGENT_CONFIG_OVERRIDES = {
     "startupWaitSeconds": "20",
     "clusterShutdownAction": "Kill",
 }
-"""The settings that the chaos run forces on every agent.
+"""The configuration values that the chaos run sets on every agent of the test cluster.
 
-Short delays keep the steps short, and `Kill` ensures that no member outlives the run.
+The short delays make each chaos step quick. `clusterShutdownAction: Kill` ensures that no member outlives the run.
 """
 
 _PATH_VALUED_KEYS = frozenset(
@@ -70,9 +76,9 @@ agentType: KeyValueStore
 ports: [0]
 commandLineArguments: "--unsafe-no-fsync --heartbeat-interval 50 --election-timeout 500 --log-level warn"
 """
-"""The YAML of an etcd agent that is tuned for speed, but would not survive a power failure.
+"""The YAML of the etcd agent that is added to the sample test cluster.
 
-It soon has a leader.
+This etcd elects a leader quickly and skips fsync, so its data would not survive a power failure.
 """
 _JOBS_AGENT_YAML = """
 agentType: Jobs
@@ -268,7 +274,7 @@ def _iter_free_ports() -> Iterator[int]:
 class _QuotePreservingDumper(yaml.SafeDumper):
     """A YAML dumper that quotes only the strings that were quoted in the input.
 
-    It is for documents that our loader has read.
+    It works only for documents that `LimitedYamlLoader` has read.
     """
 
     resolve = LimitedYamlLoader.resolve

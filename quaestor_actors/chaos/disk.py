@@ -93,7 +93,10 @@ class TmpfsDisk:
 
 
 class WriteProtectedDisk:
-    """A fallback for users who may not mount, which simulates a full disk by removing write permission."""
+    """A simulated full disk that works by making directories read-only.
+
+    It is the fallback for users who are not allowed to mount a `TmpfsDisk`.
+    """
 
     def __init__(self, path: Path) -> None:
         """Use an existing directory as the disk."""

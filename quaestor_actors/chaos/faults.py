@@ -29,9 +29,9 @@ from quaestor_actors.util.atomic_file import write_atomically
 _ROLES_NEEDED_FOR_DISCOVERY = frozenset(
     {FaultTargetRole.LAUNCHER, FaultTargetRole.ACTOR_SYSTEM, FaultTargetRole.ROOT, FaultTargetRole.BALANCER}
 )
-"""The process roles whose hang or replacement may interrupt service discovery.
+"""The roles of the processes whose hang or exit may interrupt the balancer's answers to clients.
 
-The balancer ends with them.
+These are the balancer itself, and the processes whose exit also ends the balancer.
 """
 
 _SIGNAL_BY_FAULT = {FaultKind.KILL: signal.SIGKILL, FaultKind.TERMINATE: signal.SIGTERM}
@@ -43,16 +43,16 @@ _CLOCK_OFFSETS_S = (-86_400.0, -3_600.0, -2.0, 2.0, 3_600.0, 86_400.0)
 
 _CONNECT_TIMEOUT_S = 1.0
 _GARBAGE_STREAMS_PER_SECOND = 100
-"""The number of connections per second that send garbage, over all ports together.
+"""The number of connections per second, over all ports together, through which the garbage fault sends data.
 
-More would only test the use of CPU time.
+A higher rate would test only how much CPU time the cluster has.
 """
 _GARBAGE_STREAMS_PER_PORT_SCAN = 30
 _SLOW_CONNECTIONS_PER_PORT = 20
 _SLOW_CONNECTIONS_ON_ONE_PORT = 100
-"""The number of slow connections that are opened to one randomly chosen port.
+"""The number of slow connections that the slow-peers fault opens to one randomly chosen port.
 
-It is more than an actor keeps, so the actor closes the oldest.
+This is more connections than an actor keeps open, so it forces an actor to close its oldest ones.
 """
 _SLOW_BYTE_INTERVAL_S = 1.0
 _HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
@@ -69,7 +69,7 @@ class ExpectedReaction:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InjectedFault:
-    """A fault that was injected into the test cluster, with the function that undoes it."""
+    """A fault that is now active in the test cluster: its description, its duration and how to undo it."""
 
     description: str
     """The description of the fault for the report, including the target's pid."""
@@ -84,7 +84,7 @@ class InjectedFault:
 
 
 def inject_fault(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
-    """Inject one fault.
+    """Inject a planned fault into the test cluster, and return the record that is needed to undo it.
 
     Raises:
         FaultNotPossibleError: this machine does not allow it, or its target is missing now.
@@ -180,7 +180,10 @@ def fill_disk(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
 
 
 def shift_wall_clock(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
-    """Shift the cluster's wall clock and kill a member, whose restart must not depend on that clock."""
+    """Shift the test cluster's wall clock, and kill a member.
+
+    This tests that the member's restart does not depend on the wall clock.
+    """
     victim = None if action.target_role is None else cluster.find_process(action.target_role, action.target_index)
     ahead_s = random.Random(action.seed).choice(_CLOCK_OFFSETS_S)  # noqa: S311 - to be repeated
     cluster.clock.set_offset(ahead_s)
@@ -197,9 +200,9 @@ def shift_wall_clock(cluster: ChaosCluster, action: PlannedFault) -> InjectedFau
 
 
 def remove_runtime_directory(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
-    """Remove the runtime directory of the test cluster, or its parent directory for all clusters.
+    """Remove the test cluster's runtime directory, or the parent that holds those of all clusters.
 
-    This happens at the end of a login session.
+    This simulates the end of a login session, at which the system removes that directory.
     """
     directory = cluster.runtime_root if action.target_index % 2 else cluster.runtime_root / cluster.name
     give_up_at = time.monotonic() + _RETRY_TIMEOUT_S
@@ -214,7 +217,7 @@ def remove_runtime_directory(cluster: ChaosCluster, action: PlannedFault) -> Inj
 def steal_port(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
     """Kill a member and occupy its port, so that the restarted member cannot listen on it.
 
-    Its supervisor is suspended meanwhile, because it would be faster.
+    The member's supervisor is suspended until the port is taken. Otherwise it would restart the member first.
     """
     member = cluster.find_process(FaultTargetRole.MEMBER, action.target_index)
     supervisor = cluster.scan_processes().find_actor_process(f"agent/{MemberName.parse(member.name).agent}")
@@ -253,9 +256,9 @@ def steal_port(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
 
 
 def _bind_when_free(foreign_socket: socket.socket, port: int) -> None:
-    """Bind a socket to a port, retrying until the port is free.
+    """Bind a socket to a port, and retry while the port is still in use.
 
-    The last thread of a killed process may need some time to end.
+    A process that was just killed keeps its port until its last thread has ended.
     """
     give_up_at = time.monotonic() + _RETRY_TIMEOUT_S
     while True:
@@ -273,7 +276,7 @@ def _bind_when_free(foreign_socket: socket.socket, port: int) -> None:
 
 
 def replace_configuration(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
-    """Replace the configuration again and again, while the launcher reads it."""
+    """Switch the configuration file between a test variant and the intact text, while the launcher reloads it."""
     rng = random.Random(action.seed)  # noqa: S311 - to be repeated
     path, good = cluster.config_copy.path, cluster.config_copy.cluster_file_text
     text = _build_config_variant_text(cluster.config_copy, action.config_variant, rng)
@@ -345,9 +348,9 @@ def send_garbage(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
 
 
 def open_slow_connections(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
-    """Open connections to every port of the cluster that send nothing or one byte per second.
+    """Open many slow client connections to every port of the test cluster.
 
-    Half of the connections are of each kind.
+    Half of the connections send nothing, and the other half send one byte per second.
     """
     found = list_listening_ports(cluster)
     rng = random.Random(action.seed)  # noqa: S311 - to be repeated

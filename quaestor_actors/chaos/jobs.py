@@ -1,9 +1,10 @@
-"""A test member that starts child processes ("jobs") in their own sessions, as Jupyter does.
+"""A member program for chaos runs, which tests that restarting a supervisor does not end a member's children.
 
-Run it as `python -m … FILE`.
+It starts child processes in sessions of their own, as Jupyter does. They should live as long as the member. If one
 
-The jobs end with the member. If one ends earlier, the member writes that into FILE: a restart of supervisors must not
-end jobs.
+ends earlier, the member reports that in FILE.
+
+Run it as `python -m quaestor_actors.chaos.jobs FILE`.
 """
 
 from __future__ import annotations

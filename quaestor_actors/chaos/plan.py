@@ -28,10 +28,13 @@ class FaultKind(StrEnum):
     TERMINATE = "terminate"
     """The fault that sends SIGTERM to one process.
 
-    After the launcher has stopped the whole cluster, the run launches it again.
+    If that process is the launcher, it stops the whole cluster, and the chaos run then launches the cluster again.
     """
     FULL_DISK = "full-disk"
-    """The fault that fills the disk for state and logs, and kills a process that needs space there."""
+    """The fault that fills the disk with the cluster's state and logs, and then kills a process.
+
+    The replacement of that process needs space on the full disk.
+    """
     NO_DESCRIPTORS = "no-descriptors"
     """The fault that keeps a process from opening further files or connections."""
     STOLEN_PORT = "stolen-port"
@@ -81,9 +84,9 @@ class PlannedFault:
     target_role: FaultTargetRole | None = None
     """The role of the target process; None if the fault does not concern a single process."""
     target_index: int = 0
-    """The index of the target among the processes with its role, modulo their count.
+    """A random number that picks the target among the processes with `target_role`, modulo their count.
 
-    For a `config` fault, it is the index of the configuration variant.
+    The `config` fault has no target process, and uses the number to pick a `ConfigVariant`.
     """
     duration_s: float = 0.0
     """The seconds after which the fault is undone."""
@@ -119,9 +122,9 @@ class ChaosStep:
 ALL_FAULTS = tuple(FaultKind)
 
 _FAULT_WEIGHTS = {FaultKind.KILL: 4, FaultKind.HANG: 2, FaultKind.TERMINATE: 2}
-"""The weights for the random choice of a fault kind.
+"""The relative probability with which each kind of fault is chosen.
 
-Kinds that are not listed have weight 1, because they take longer.
+Kinds that are not listed have the weight 1. They are chosen less often because they take longer to run.
 """
 _ROLES_BY_FAULT = {
     FaultKind.KILL: tuple(FaultTargetRole),
@@ -176,7 +179,7 @@ def plan_chaos_step(seed: int, number: int, faults: Sequence[FaultKind] = ALL_FA
 
 
 def generate_chaos_steps(seed: int, faults: Sequence[FaultKind] = ALL_FAULTS, *, first: int = 1) -> Iterator[ChaosStep]:
-    """Yield an endless sequence of chaos steps, beginning with step number `first`."""
+    """Yield the steps of the chaos run with the given seed, without end, starting at step number `first`."""
     number = first
     while True:
         yield plan_chaos_step(seed, number, faults)
@@ -196,9 +199,9 @@ def _choose_fault(rng: random.Random, faults: Sequence[FaultKind]) -> PlannedFau
 
 
 def _drop_exclusive_duplicates(actions: Iterator[PlannedFault]) -> tuple[PlannedFault, ...]:
-    """Remove repeated faults of the kinds that can occur only once per step.
+    """Return a step's faults without repeats of the kinds that cannot be injected twice at the same time.
 
-    There is only one disk and one configuration.
+    For example, the cluster has only one disk to fill and one configuration to replace.
     """
     chosen: dict[object, PlannedFault] = {}
     for number, action in enumerate(actions):

@@ -1,7 +1,10 @@
 """Finds the test cluster's processes and their roles by scanning /proc.
 
-The checks compare them with the cluster's own answers, so nothing here comes from the cluster. Actors are recognized by
-their titles, members by the tag in their environment, all other processes by the runtime directory in theirs.
+It never asks the cluster, because the chaos checks compare this result with what the cluster reports.
+
+An actor is recognized by its process title, a member by its environment tag, and any other process by the
+
+environment variable QUAESTOR_RUNTIME_DIR.
 """
 
 from __future__ import annotations
@@ -68,9 +71,9 @@ class ProcessSnapshot:
     processes: tuple[ObservedProcess, ...]
 
     def filter_by_role(self, role: FaultTargetRole) -> list[ObservedProcess]:
-        """Return the processes that have a role, sorted by name.
+        """Return the processes with the given role, sorted by name.
 
-        The order ensures that an index means the same process after a restart.
+        Faults choose their target by its index in this list, and the sorting keeps that index stable across restarts.
         """
         return sorted((each for each in self.processes if each.role is role), key=lambda each: (each.name, each.pid))
 
@@ -130,9 +133,11 @@ def scan_processes(identity: ClusterIdentity, launcher_pid: int | None) -> Proce
 def _read_process(
     pid: int, identity: ClusterIdentity, launcher_pid: int | None
 ) -> tuple[ObservedProcess, TaggedProcess | None] | None:
-    """Read a process from /proc, or return None if it does not belong to the cluster.
+    """Read a process from /proc, or return None if it does not belong to the test cluster.
 
-    The result includes the process's tag if it is a member's session leader.
+    The result is a pair. Its second item holds the environment tag if the process leads a member's session, and is
+
+    None otherwise.
     """
     try:
         title = _read_proc_file(pid, "cmdline").split(b"\0")[0].decode(errors="replace").rstrip()

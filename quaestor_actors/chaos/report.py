@@ -45,7 +45,7 @@ class ChaosRunReport:
 
     seed: int
     command: str
-    """The command line that repeats this chaos run."""
+    """The command line with which the user can repeat this chaos run, with the same faults."""
     seconds: float
     steps: tuple[ChaosStepReport, ...]
     broken: tuple[str, ...]

@@ -22,8 +22,9 @@ CLUSTER_START_TIMEOUT_S = 60.0
 RECOVERY_TIMEOUT_S = 45.0
 """The seconds within which the cluster must recover from the faults of one step.
 
-On a busy machine a hung member needs most of them: the agent notices it, sends it the stop signal, kills it, and starts
-it again.
+On a busy machine, replacing a hung member takes most of this time: its supervisor has to notice the hang, send the
+
+stop signal, kill the process, and start a new one.
 """
 EXPECTED_REACTION_TIMEOUT_S = 20.0
 LEFTOVER_PROCESS_TIMEOUT_S = 5.0
@@ -240,7 +241,9 @@ class _ChaosRun:
     def _wait_until_healthy(self, timeout_s: float, *, ends_launcher: bool = False) -> float:
         """Wait until the cluster is healthy, and return the seconds that this took.
 
-        With `ends_launcher`, the cluster counts as healthy only with a new launcher.
+        `ends_launcher` says that a fault has killed or terminated the launcher. The cluster then counts as healthy only
+
+        after that launcher has exited and a new one was started.
         """
         begun = time.monotonic()
         while True:

@@ -24,7 +24,7 @@ MAX_MEMORY_GROWTH_MB = 8.0
 MAX_MEMORY_GROWTH_SHARE = 0.2
 """The fraction by which a process's memory may grow without counting as a leak.
 
-Growth must exceed both limits, because allocators keep freed memory.
+A leak must exceed both this fraction and `MAX_MEMORY_GROWTH_MB`, because allocators keep some freed memory.
 """
 _TREND_SEGMENT_COUNT = 4
 _BYTES_PER_MB = 1e6
@@ -32,9 +32,9 @@ _BYTES_PER_MB = 1e6
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UsageSample:
-    """The open file descriptors and memory of one kind of process at one time.
+    """The number of open file descriptors and the memory of one kind of process, at one time.
 
-    If there are several such processes, it has the highest values.
+    If several processes are of that kind, such as the members of an agent, the sample holds their highest values.
     """
 
     descriptors: int

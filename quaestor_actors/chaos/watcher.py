@@ -38,9 +38,9 @@ class InvariantWatcher:
             self._stale_answer_checker.add_answer(answer)
 
     def pause_answer_checks(self) -> None:
-        """Stop checking the balancer's answers until `resume_answer_checks`.
+        """Stop checking the balancer's answers until `resume_answer_checks` is called.
 
-        A fault may prevent correct answers in the meantime.
+        This is for times when wrong answers are expected, such as during a fault that affects the balancer.
         """
         with self._lock:
             self._stale_answer_checker.checks_valid_since = math.inf
@@ -48,7 +48,7 @@ class InvariantWatcher:
     def resume_answer_checks(self) -> None:
         """Resume checking the balancer's answers.
 
-        Members that died earlier count as dead from now.
+        For members that died during the pause, the balancer's grace period for noticing the death starts now.
         """
         with self._lock:
             if self._stale_answer_checker.checks_valid_since == math.inf:

@@ -47,13 +47,16 @@ _HARMLESS_PYTHON_VARIABLES = frozenset(
 
 
 _launcher_streams: list[TextIO | None] = []
-"""The launcher's standard streams, kept alive so that they are not flushed into a command's output."""
+"""The standard stream objects that this forked process has inherited from the launcher.
+
+They are kept from garbage collection, which would flush the launcher's buffered text into a command's output.
+"""
 
 
 class CommandRunner(Protocol):
     """The interface for importing and running the subcommands of `quaestor`.
 
-    It is passed in, because one of the commands runs the launcher.
+    This module gets an implementation as an argument, and cannot import one: the subcommands import the launcher.
     """
 
     def import_command(self, name: str) -> object:
@@ -85,7 +88,7 @@ class _CommandProcess:
 def serve(
     listener: socket.socket, first_client: socket.socket, code: LoadedCode, runner: CommandRunner, *, cluster: str
 ) -> None:
-    """Serve handed-over commands, starting with `first_client`, until none has come for a while.
+    """Run the CLI commands that clients delegate to the launcher, until none has come for a while.
 
     The launcher calls this in a process that it has just forked.
 

@@ -30,7 +30,7 @@ EXAMPLE_PREFIX = "Example: "
 class HelpSection(StrEnum):
     """The headings under which `quaestor --help` groups the commands.
 
-    Commands without a heading are only named, so that the help fits one screen.
+    A command without a heading is listed by its name alone, without a summary, so that the help fits one screen.
     """
 
     BEGIN = "Begin"
@@ -382,14 +382,17 @@ MIN_PYTHON_VERSION = (3, 11)
 class Dispatcher:
     """Imports and runs the subcommands of `quaestor`.
 
-    The commands that start a launcher get it as click's `obj`, and pass it on.
+    The commands that start a launcher receive this object as click's `obj`. They pass it to the launcher, which uses
+
+    it to run the commands that are delegated to it.
     """
 
     def import_command(self, name: str) -> click.Command:
-        """Import a command with the garbage collector off.
+        """Import a subcommand's module with the garbage collector turned off, and return the command.
 
-        Imported objects stay until the end. Collecting garbage among them again and again, and once more at the end,
-        takes a fifth of the time of a command such as `status`.
+        Imported objects live until the process exits, so they are also excluded from later collections. Scanning them
+
+        would take a fifth of the time of a command such as `status`.
         """
         module_count = len(sys.modules)
         gc.disable()
@@ -401,7 +404,7 @@ class Dispatcher:
             gc.enable()
 
     def run_command(self, arguments: Sequence[str]) -> NoReturn:
-        """Run one command with UTF-8 and all three standard streams, and exit with its code."""
+        """Make sure that Python uses UTF-8 and has its standard streams, then run a command and exit."""
         if sys.getfilesystemencoding() != "utf-8" and sys.executable:
             # The directory of a cluster with an umlaut in its name would depend on the locale of each shell.
             os.execv(sys.executable, (sys.executable, "-X", "utf8", *sys.orig_argv[1:]))  # noqa: S606 - this command itself
@@ -594,7 +597,10 @@ def _flush_output() -> None:
 def _invoke_command(arguments: Sequence[str]) -> int | None:
     """Run one command, and return its exit code.
 
-    If an unexpected error comes from a system call that this machine refuses, report that instead.
+    After an unexpected `OSError`, check whether this machine lacks a system call that quaestor needs. If so, report
+    that
+
+    as the cause.
     """
     try:
         exit_code: int | None = quaestor.main(list(arguments), prog_name="quaestor", standalone_mode=False)

@@ -1,10 +1,10 @@
-"""Delegates a CLI command to a running launcher, which has already imported the modules that it needs.
+"""Delegates a CLI command to a running launcher, which runs it faster because it has already imported the code.
 
-Starting Python and importing takes nine tenths of the time of a command such as `status`. So this module imports next
-to nothing. If anything is unusual, or no launcher answers at once, it hands nothing over, and the command runs in its
-own process.
+Starting Python and importing modules takes nine tenths of the time of a command such as `status`. So this module
 
-docs/design.md describes both sides. The other one is `cli.command_server`.
+imports almost nothing. If anything is unusual, or no launcher answers at once, the command runs in its own process.
+
+This is the client side, and `cli.command_server` is the launcher's side. docs/design.md describes both.
 """
 
 from __future__ import annotations
@@ -36,14 +36,14 @@ Each command then runs in its own process, and a launcher accepts none.
 SOCKET_NAME = "commands.sock"
 
 MIN_HANDOVER_TIMEOUT_S = 0.1
-"""The minimum seconds to wait for a launcher to be ready to run a command.
+"""The minimum seconds to wait for a launcher to be ready to run a delegated command.
 
-It needs 5 ms.
+A launcher normally needs 5 ms.
 """
 _TIMEOUT_PER_STARTUP_TIME = 2.0
-"""The multiple of this process's start-up time that it waits for a launcher on a busy machine.
+"""The factor from this process's own start-up time to the time that it waits for a launcher.
 
-The timeout never exceeds `MAX_HANDOVER_TIMEOUT_S`.
+A slow start shows that the machine is busy, so the wait is longer, up to `MAX_HANDOVER_TIMEOUT_S`.
 """
 MAX_HANDOVER_TIMEOUT_S = 1.0
 LAUNCHER_READY_MESSAGE = b"ready"
@@ -54,9 +54,9 @@ CLIENT_CONFIRM_MESSAGE = b"go"
 Without it the command does not begin, so it is never run twice.
 """
 MAX_REQUEST_BYTES = 200_000
-"""The maximum size of a request to the launcher.
+"""The maximum size of a request to the launcher, which includes the command's environment variables.
 
-A process's environment may be larger than this.
+A command whose request is larger runs in its own process.
 """
 
 
@@ -188,9 +188,9 @@ def _compute_timeout_s() -> float:
 
 
 def _list_base_directories() -> tuple[str, ...]:
-    """Return the directories where launchers of this user may listen.
+    """Return the directories that may hold the runtime directories, and so the sockets, of this user's launchers.
 
-    Any of them can run the command, whichever cluster that is about: it finds the cluster there as it does here.
+    Any of these launchers can run the command, even one of another cluster: the command finds its cluster by itself.
     """
     if chosen := os.environ.get("QUAESTOR_RUNTIME_DIR"):
         return (chosen,)
@@ -221,9 +221,11 @@ def _send_request(connection: _socket.socket, arguments: list[str]) -> None:
 
 
 def _confirm_request(connection: _socket.socket) -> None:
-    """Tell the launcher to start the command, and pass it this process's standard streams and directory.
+    """Tell the launcher to start the command, and pass it this process's standard streams and current directory.
 
-    A descriptor in the socket of a suspended launcher would keep a pipe open, and its reader would wait for ever.
+    The descriptors are sent only now that the launcher has answered. Unread in the socket of a suspended launcher, they
+
+    would keep an output pipe open, and the pipe's reader would wait for ever.
     """
     directory = os.open(".", os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     descriptors = b"".join(each.to_bytes(4, sys.byteorder) for each in (0, 1, 2, directory))

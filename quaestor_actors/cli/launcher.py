@@ -39,9 +39,9 @@ def run_launcher(
 ) -> int:
     """Run a cluster in the foreground, and return the exit code.
 
-    The public `run_cluster` describes the other arguments.
+    `load_runner` returns the object that runs CLI commands which are delegated to the launcher. It is called only in
 
-    `load_runner` returns the runner of commands. It is called only in the process that is forked for commands.
+    the process that is forked for them. For the other arguments, see the public function `run_cluster`.
     """
     open_missing_streams()
     require_system_calls()

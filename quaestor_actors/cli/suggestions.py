@@ -1,7 +1,8 @@
 """Suggests what to type in place of an unknown command or option.
 
-Operators know the words of supervisorctl, systemctl, docker, kubectl, pm2, circusctl and consul. A word with another
-meaning there must not lead to a command that does harm here.
+Operators often type the commands of supervisorctl, systemctl, docker, kubectl, pm2, circusctl or consul. Such a word
+
+gets a hint of its own, so that it is not "corrected" to a similar `quaestor` command that could do harm.
 """
 
 from __future__ import annotations
@@ -16,12 +17,12 @@ _MUTATING_COMMANDS = frozenset(
     {"apply", "chaos", "cluster", "down", "drain", "install-service", "load-balancer", "reload", "restart", "scale"}
     | {"run-now", "shutdown", "start", "stop", "up"}
 )
-"""The commands that change what runs. They are only suggested for a very similar word."""
+"""The commands that change a cluster. They are suggested only for a word with one typo, not with two."""
 
 _MIN_LENGTH_FOR_TWO_TYPOS = 6
 """The minimum length of a mistyped command for which suggestions tolerate two typos.
 
-A shorter word could be any other word.
+With two typos, a shorter word would match too many unrelated commands.
 """
 
 FOREIGN_COMMANDS_BY_HINT = {
@@ -162,7 +163,9 @@ _EXTRA_ARGUMENT_HINTS = {
 _CLUSTER_SUBCOMMANDS = {"start": "cluster", "run": "cluster", "up": "cluster", "stop": "down", "restart": "restart all"}
 """The command to suggest when a user types `quaestor cluster WORD`, by WORD.
 
-That is the word order of docker and kubectl. A WORD that is itself the right command needs no entry.
+Users of docker and kubectl type `cluster stop`, for example, and mean `down`. A WORD that is itself the right
+
+command needs no entry.
 """
 
 _CLICK_NUMBER_PHRASE = re.compile(r"valid (?:float|integer)(?: range)?")

@@ -1,6 +1,7 @@
-"""A gRPC channel that sends each call to the best location of a service.
+"""Provides `balanced_channel`, a gRPC channel that sends each call to the best location of a service.
 
-`balanced_channel` makes it. `client.routing` decides where each try goes; this module blocks where that has to wait.
+`client.routing` chooses the location for each attempt of a call. This module does the blocking parts for it: asking a
+balancer, waiting, and making the call.
 """
 
 from __future__ import annotations
@@ -100,7 +101,7 @@ class _BalancedChannel(grpc.Channel):
         # By method, because a program may make a stub for each call.
         self._durations_by_method: defaultdict[str, DurationEstimate] = defaultdict(DurationEstimate)
         self._subscribers: dict[ConnectivityCallback, grpc.ChannelConnectivity | None] = {}
-        """The subscribers, each with the last state that it was notified of."""
+        """The callbacks registered with `subscribe`, each with the connectivity state that it was last given."""
         self._notify_lock = threading.RLock()
 
     def unary_unary(self, method: str, *serializers: Any, **more: Any) -> Any:
@@ -254,7 +255,8 @@ class _BalancedMethod:
     ) -> tuple[RetryBudget, Any, dict[str, Any]]:
         """Split the arguments of a gRPC call into a retry budget, the request and per-attempt options.
 
-        A try does not get `wait_for_ready`: it would wait for one location while others are ready.
+        `wait_for_ready` goes into the budget instead of the options. Otherwise gRPC would wait for one location while
+        others are ready.
         """
         # An iterator would be used up by the first one that reads it.
         metadata = None if metadata is None else tuple(metadata)

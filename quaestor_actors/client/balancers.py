@@ -105,9 +105,9 @@ class Balancers:
         return parse_locations(response)
 
     def find_xds(self, service: str) -> XdsTarget | None:
-        """Return the xDS target of a service, or None if no balancer offers one or the balancers use TLS.
+        """Ask the balancers for a service's xDS target. Return None if none offers one, or if they use TLS.
 
-        gRPC cannot take the credentials of these connections for others.
+        TLS is excluded because gRPC cannot reuse this object's credentials for its own xDS connections.
         """
         if self._has_tls:
             return None
@@ -127,7 +127,7 @@ class Balancers:
         return None
 
     def has_lost(self, target: XdsTarget) -> bool:
-        """Return whether the balancer that serves an xDS target has had an outage since it was found."""
+        """Return whether the balancer behind an xDS target has failed since `find_xds` returned the target."""
         return self._rotation.count_outages(target.balancer) != target.balancer_outage_count
 
     def close(self) -> None:
@@ -177,9 +177,9 @@ class Balancers:
 def _request_best_locations(
     request: DiscoverServicesRequest, stub: ServiceDiscoveryGrpcStub, limit_s: float
 ) -> DiscoverServicesResponse:
-    """Ask a balancer for the best locations, and for any locations if it names none.
+    """Ask a balancer for the least loaded locations. If it returns none, ask it for any healthy ones.
 
-    Only locations that report their load have a rank.
+    The first answer can be empty because the balancer ranks only locations that report their load.
     """
     deadline = time.monotonic() + limit_s
     best = stub.DiscoverTopServices(request, timeout=limit_s)
@@ -204,7 +204,7 @@ def validate_addresses(addresses: object) -> tuple[str, ...]:
 def choose_location(
     locations: Sequence[ServiceLocation], *, service: str, scope: str, avoid: Collection[ServiceLocation]
 ) -> ServiceLocation:
-    """Return the best location that is not in `avoid`, or else the one that is first in `avoid`.
+    """Return the first location that is not in `avoid`. If all are, return the one that it lists first.
 
     Raises:
         NoLocationError: There is none.

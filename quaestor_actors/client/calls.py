@@ -37,7 +37,7 @@ class CallAttemptRunner:
     def __init__(
         self, router: CallRouter[grpc.Channel], attempts: RetryBudget, *, route: AttemptRouter, start: GrpcCallStarter
     ) -> None:
-        """Start the first attempt, on another thread if the call is to wait for a location.
+        """Start the call's first attempt. With `wait_for_ready`, use a new thread, so as not to block.
 
         Raises:
             ClientError: There is no location, and the call does not wait for one.
@@ -72,7 +72,10 @@ class CallAttemptRunner:
         return self._has_ended or (self._is_final_attempt and self._call is not None and bool(self._call.done()))
 
     def read_server_output(self, read: Callable[[Any], Any]) -> Any:
-        """Read server output, such as a message, from the current attempt. After that the call is not retried."""
+        """Apply `read` to the current attempt's gRPC call, to get a message or the initial metadata.
+
+        Once the server has sent something, the call is not retried any more.
+        """
         while True:
             with self._change_condition:
                 self._change_condition.wait_for(lambda: self._call is not None)
@@ -213,7 +216,7 @@ class BalancedCall(grpc.RpcError, grpc.Call, grpc.Future):  # type: ignore[type-
     def __init__(self, tries: CallAttemptRunner) -> None:
         """Store the runner of the call's attempts.
 
-        The runner holds no reference to this object.
+        The runner holds no reference back to this object, so dropping this object cancels the call.
         """
         super().__init__()
         self._attempt_runner = tries

@@ -1,8 +1,7 @@
-"""Chooses the member for a call locally, by running calls, latency, failures and affinity.
+"""Chooses the member that gets a call inside the client, without asking a balancer.
 
-No balancer is asked.
-
-It has no I/O but the table in shared memory, and gets the time from its caller.
+The choice depends on the members' running calls, latencies and failures, and on the call's affinity key. This module
+does no I/O except on the table of call counts in shared memory, and its caller passes in the time.
 """
 
 from __future__ import annotations
@@ -32,39 +31,43 @@ That keeps the cost constant, and is nearly as good as comparing all.
 """
 
 AFFINITY_OVERLOAD_FACTOR = 1.25
-"""The multiple of the mean load above which a full member's affinity calls go to other members."""
+"""The multiple of the mean load above which a member that is at its capacity counts as overloaded.
+
+Calls whose affinity key maps to an overloaded member go to another member.
+"""
 
 FAILING_MEMBER_AFFINITY_SHARE = 0.5
-"""The fraction of its affinity calls that a member keeps after its last calls have failed.
+"""The fraction of the calls with affinity to a member that it still gets after its last calls failed.
 
-The other calls show whether its siblings do better.
+The other calls go to its siblings, which shows whether those do better.
 """
 
 LOAD_ROUNDING_STEP = 0.25
-"""The step to which the members' reported loads are rounded down.
+"""The step to which the client rounds down the loads that members report.
 
-They are up to a second old, and must not herd calls.
+A report is up to a second old. Without rounding, all clients would rush to a member that was slightly less loaded.
 """
 
 MIN_LOG_LATENCY_DIFFERENCE = 0.2
 LATENCY_NOISE_THRESHOLD = 2.5
-"""The threshold above which a member's latency difference counts as more than noise.
+"""The threshold that decides whether a member is really slower or faster than usual, or only by chance.
 
-It is two standard deviations for exponential durations.
-
-A member's speed counts if the mean logarithm of its calls' durations differs from the usual one by
-`MIN_LOG_LATENCY_DIFFERENCE` plus this value divided by the square root of their number.
+The member's mean of log(call duration / usual duration) must differ from 0 by more than `MIN_LOG_LATENCY_DIFFERENCE` +
+this value / sqrt(number of samples). The value is two standard deviations for exponentially distributed durations.
 """
 
 MAX_LATENCY_SAMPLES = 100
 LATENCY_SAMPLE_HALF_LIFE_S = 15.0
-"""The half-life of a member's latency samples, so that a slow member is tried again.
+"""The seconds after which a member's latency samples count half, so that a slow member is tried again.
 
-A speed is the mean of at most `MAX_LATENCY_SAMPLES` calls.
+Independently of that, a member's latency is averaged over at most `MAX_LATENCY_SAMPLES` calls.
 """
 
 LATENCY_PRIOR_SAMPLES = 5
-"""The number of latency samples at which half of a measured difference is attributed to chance."""
+"""The number of samples at which a member's measured deviation from the usual latency counts half.
+
+With fewer samples it counts less, because it may be chance.
+"""
 
 MAX_LOG_LATENCY_RATIO = 3.0
 """The limit for the logarithm of one call's duration relative to the usual duration.
@@ -74,9 +77,9 @@ A call counts as at most 20 times as slow or as fast as usual.
 
 CALL_COUNT_HALF_LIFE_S = 2.0
 FREQUENT_CALLS_THRESHOLD = 30
-"""The decaying count of recent calls from which a service counts as frequently called.
+"""The number of recent calls from this host at which a service counts as frequently called.
 
-It corresponds to about ten calls a second.
+Older calls count less and less, so this value corresponds to about ten calls a second.
 """
 
 SOLE_CLIENT_CALL_FRACTION = 0.95
@@ -133,10 +136,10 @@ class MemberStats:
         self.running_calls = 0
         """The number of running calls from this process."""
         self.external_load = 0.0
-        """The part of the member's load that this host's calls do not explain, measured in calls."""
+        """The member's estimated load from sources other than this host, as a number of running calls."""
         self.other_hosts_calls: int | None = None
         self.reported_started_calls: int | None = None
-        """The total number of calls that the member has started, according to its last report.
+        """The total number of calls that the member had started at its last load report, or None if unknown.
 
         `other_hosts_calls` has its running calls from other hosts.
         """
@@ -147,24 +150,27 @@ class MemberStats:
         `ended_calls` covers the same period.
         """
         self.used_as = 0
-        """The sequence number of the member's last call among this process's calls to the service."""
+        """The sequence number of this process's last call to the member, to find the least recently used one."""
         self.slowness = 1.0
         self.mean_log_latency_ratio = 0.0
         self.latency_sample_count = 0.0
         self.likely_speed_log = 0.0
-        """The member's mean log latency ratio, shrunk towards 0 when there are few samples."""
+        """How much slower than usual the member probably is, as the mean of log(duration / usual duration).
+
+        With few samples, the value is scaled towards 0, because the difference may be chance.
+        """
 
     def record_speed(self, log_ratio: float) -> None:
-        """Add a latency sample, given as the logarithm of a call's duration over its method's usual one."""
+        """Record how long one call to the member took, given as log(duration / usual duration of the method)."""
         self.latency_sample_count = min(self.latency_sample_count + 1, MAX_LATENCY_SAMPLES)
         limited = max(-MAX_LOG_LATENCY_RATIO, min(log_ratio, MAX_LOG_LATENCY_RATIO))
         self.mean_log_latency_ratio += (limited - self.mean_log_latency_ratio) / self.latency_sample_count
         self.decay_latency_samples(1.0)
 
     def decay_latency_samples(self, factor: float) -> None:
-        """Reduce the weight of past latency samples by a factor, and recompute the latency factor.
+        """Multiply the weight of the member's past latency samples by `factor`, and recompute `slowness`.
 
-        The measured latency is only used if chance does not explain it.
+        `slowness` stays 1 unless the measured latency differs from the usual one by more than chance explains.
         """
         self.latency_sample_count *= factor
         is_clear = (abs(self.mean_log_latency_ratio) - MIN_LOG_LATENCY_DIFFERENCE) * math.sqrt(
@@ -200,13 +206,13 @@ class MemberPicker:
         self._do_all_members_report_load = False
         self._ejections = EjectionTracker[MemberStats]()
         self._fixed_shares: dict[MemberStats, float] = {}
-        """The listed members that get a fixed share of the calls, whatever their load."""
+        """The members that get a fixed share of the calls instead of being chosen by load, with their shares."""
         self._load_balanced_members: list[MemberStats] = []
         """The listed members without a fixed share, which are chosen by load."""
         self._last_partition_inputs: tuple[object, object] = None, None
         self._started_calls = 0
         self._last_renewal: tuple[float, int] | None = None
-        """The time of the last refresh of the statistics, and this process's started calls until then."""
+        """The time of the last call of `renew`, and the number of calls that this process had started by then."""
         self._recent_host_calls = 0.0
         self._recent_service_calls = 0.0
         """The exponentially decaying count of the service's recent calls from all hosts.
@@ -233,7 +239,7 @@ class MemberPicker:
         )
 
     def list_ejected(self, now: float) -> list[ServiceLocation]:
-        """Return the locations of the members that this process has ejected but the balancer has not."""
+        """Return the locations that this client has ejected for failing, although the balancer still offers them."""
         self._partition_members(now)
         return [each.location for each, share in self._fixed_shares.items() if not share and each.share is None]
 
@@ -270,7 +276,7 @@ class MemberPicker:
         )
 
     def start(self, location: ServiceLocation) -> MemberStats:
-        """Count the start of a call at a location, listed or not. `end_call` must follow."""
+        """Record the start of a call at a location, and return its statistics. `end_call` must follow."""
         if (member := self._members.get(location)) is None:
             member = self._members[location] = MemberStats(location)
         self.running_calls += 1
@@ -349,7 +355,7 @@ class MemberPicker:
         self._update_external_loads(listed_members)
 
     def renew(self, now: float) -> None:
-        """Decay the statistics, and renew this process's entries in the host's shared call table.
+        """Reduce the weight of old statistics, and renew this process's entries in the `HostCallTable`.
 
         Call this every few seconds.
         """
@@ -367,7 +373,7 @@ class MemberPicker:
             member.decay_latency_samples(speed)
 
     def _update_external_loads(self, listed_members: Mapping[MemberStats, MemberMsg]) -> None:
-        """Estimate each member's load from other hosts, and whether this host is the only client."""
+        """Estimate each member's load from other hosts, and decide whether only this host calls the service."""
         is_explained = True
         for member, message in listed_members.items():
             foreign = max(0, message.running - self._count_host_calls(member))
@@ -393,7 +399,7 @@ class MemberPicker:
                 member.external_load = 0.0
 
     def _partition_members(self, now: float) -> None:
-        """Split the listed members into those with a fixed share and those chosen by load, if needed."""
+        """Recompute which members get a fixed share and which are chosen by load, if anything has changed."""
         ejections = self._ejections
         if ejections.reduced_shares and now >= ejections.next_probation_at:
             ejections.advance(now)
@@ -437,10 +443,11 @@ class MemberPicker:
         return FAILING_MEMBER_AFFINITY_SHARE if member in self._ejections.failing_members else 1.0
 
     def _find_least_loaded(self, members: Sequence[MemberStats]) -> MemberStats:
-        """Return the member with the lowest expected completion time for a new call.
+        """Return the member that is expected to complete a new call soonest.
 
-        Of equal ones, a busy service takes the one that seems faster, which costs nothing if that is chance. A quiet
-        one takes the least recently used, so that all get calls.
+        If several are equal and the service is busy, take the one that seems fastest: that does no harm even if the
+        difference is only chance. If the service is quiet, take the least recently used one, so that all members get
+        calls.
         """
         if len(members) > MAX_COMPARED_MEMBERS:
             first = self._random.randrange(len(members))

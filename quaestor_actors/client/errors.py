@@ -58,7 +58,7 @@ class ClientError(grpc.aio.AioRpcError, grpc.Call, grpc.Future):  # type: ignore
         fn(self)
 
     def add_callback(self, callback: Callable[[], None]) -> bool:  # noqa: ARG002
-        """Return False, because the call has already ended."""
+        """Ignore the callback and return False, as gRPC does for a call that has already ended."""
         return False
 
     def done(self) -> bool:

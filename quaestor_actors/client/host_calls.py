@@ -1,10 +1,11 @@
-"""Shares the running call counts of all client processes on this host through shared memory.
+"""Lets the client processes on this host see each other's running calls, through shared memory.
 
-A process that saw only its own calls would send one to a member that another process keeps busy. So the processes of
-one user share a small table for each service: a row for each member, and a column for each process.
+A process that saw only its own calls would choose a member that another process keeps busy. So the processes of one
+user share a small table of call counts for each service, with a row for each member and a column for each process.
 
-There are no locks, so no process waits for another. Each writes only its own column, and renews its claims and its
-whole column every few seconds. That repairs whatever a race has broken, and clears the columns of dead processes.
+The table has no locks, so no process waits for another. Each process writes only its own column. Every few seconds it
+renews its reservation of that column and of the rows, and rewrites its counts. That repairs any damage from a race, and
+clears the columns of dead processes.
 """
 
 from __future__ import annotations
@@ -33,14 +34,14 @@ MEMBER_ROW_COUNT = 256
 MAX_MEMBERS_PER_TABLE = 192
 """The maximum number of members whose call counts are shared between processes.
 
-With more members, two processes rarely choose the same one.
+Sharing matters little for larger services, where two processes rarely choose the same member.
 """
 
 MAX_CALLS_PER_CELL = 255
 """The largest call count that fits into a one-byte cell of the table."""
 
 CLAIM_EXPIRY_MS = 6_000
-"""The milliseconds without a renewal after which a claim on a table column or row expires."""
+"""The milliseconds after which a column or row of the table becomes free if no process renews it."""
 
 UNUSED_TABLE_EXPIRY_S = 3600
 """The seconds without use after which a table's file is removed.
@@ -83,10 +84,10 @@ class HostCallTable:
         self._uint64_view = memoryview(b"").cast(_UINT64_FORMAT)
         self._own_column: int | None = None
         self._previous_start_counts: dict[int, int] = {}
-        """The other processes' numbers of started calls at the last renewal."""
+        """The total number of calls that each other process had started when `renew` last ran."""
 
     def count_other_processes_calls(self, row: int) -> int:
-        """Return the number of calls that other processes are running at the member in a row."""
+        """Return the number of running calls from this host's other processes to the member that has `row`."""
         if (memory := self._memory) is None:
             return 0
         start = _CALL_COUNTS_BYTE_OFFSET + row * PROCESS_COLUMN_COUNT
@@ -137,9 +138,9 @@ class HostCallTable:
         )
 
     def close(self) -> None:
-        """Free this process's column, and remove the table if no other process uses it.
+        """Free this process's column, and delete the table's file if no other process uses it.
 
-        The next renewal opens the table again.
+        A later call of `renew` opens the table again.
         """
         if (memory := self._memory) is None:
             return
@@ -183,9 +184,10 @@ class HostCallTable:
         self._uint64_view[_COLUMN_OWNER_IDS_OFFSET + column] = 0
 
     def _claim_row(self, address: str, now_ms: int) -> int | None:
-        """Claim and return the table row for a member's address, or return None if no row is free.
+        """Reserve and return the table row for a member's address, or return None if no row is free.
 
-        It is the first row after the address's hash that has the address, or else the first free one.
+        If the address already has a row, that row is reused. Otherwise it gets the first free row, counting from the
+        position of its hash.
         """
         words, key = self._uint64_view, int.from_bytes(blake2b(address.encode(), digest_size=8).digest())
         row = next(

@@ -131,7 +131,7 @@ class BalancerFailover:
         return min(self._timeout_s, remaining)
 
     def record_failure(self, number: int, error: grpc.RpcError, now: float) -> bool:
-        """Record that a balancer failed. If the request itself is invalid, raise the error.
+        """Record that a balancer has failed. Re-raise INVALID_ARGUMENT, which is the request's own error.
 
         Returns:
             Whether the next request to this balancer needs a new connection.

@@ -56,7 +56,10 @@ LONG_CALL_TO_DISCOVERY_RATIO = 10
 """How many times longer than a request to a balancer a call must usually take to count as long."""
 
 BALANCER_PROBE_INTERVAL_S = 1.0
-"""The seconds after which a short call asks a balancer anyway, to measure the balancer's latency."""
+"""The seconds between two requests to a balancer for calls that are short enough to skip it.
+
+These requests keep measuring how long a balancer takes to answer.
+"""
 
 DURATION_WINDOW_CALLS = 200
 """The number of calls over which the usual duration of a method is averaged."""
@@ -75,7 +78,7 @@ class AskBalancerStep(NamedTuple):
 
 
 class WaitStep(NamedTuple):
-    """The router's instruction to the channel to wait for some seconds, or until a future is done."""
+    """An instruction that `CallRouter.route` yields: wait for some seconds, or until a future is done."""
 
     seconds: float
     until: Future[None] | None = None
@@ -94,9 +97,10 @@ class DurationEstimate:
         self._sample_count = 0
 
     def record_duration(self, duration_s: float) -> float:
-        """Record a measurement, and return the logarithm of its ratio to the geometric mean.
+        """Record a duration, and return log(duration / geometric mean of the recent durations).
 
-        The usual time is one that three of ten measurements do not reach: the others may have waited for a CPU.
+        This also updates the typical duration, which is about the 30th percentile. A low percentile is used because
+        slower calls may have waited for a CPU.
         """
         self._typical_duration_s = (
             self._typical_duration_s * (1.2 if duration_s > self._typical_duration_s else 0.65) or duration_s
@@ -107,15 +111,16 @@ class DurationEstimate:
         return log - self._mean_log_duration
 
     def is_long_compared_to(self, question: DurationEstimate) -> bool:
-        """Return whether this duration is much longer than that of a request to a balancer."""
+        """Return whether this estimate is at least ten times `question`, that of a request to a balancer."""
         return self._typical_duration_s >= LONG_CALL_TO_DISCOVERY_RATIO * question._typical_duration_s
 
 
 class LocationPreference:
-    """Remembers the sticky location that calls keep using, and the failed locations that they avoid.
+    """Remembers the location that calls keep using for a while, and the failed locations that they avoid.
 
-    Balancers keep naming a location for a moment after its server has ended, perhaps as the best one. If each call had
-    to find that out, it would lose its tries. This class only assigns, so threads need no lock.
+    Failures are remembered because balancers keep offering a location for a moment after its server has ended, perhaps
+    as the best one. Otherwise each call would waste its attempts on that location. Threads need no lock, because the
+    methods only replace whole attributes.
     """
 
     def __init__(self, stick_s: float) -> None:
@@ -141,7 +146,7 @@ class LocationPreference:
             self._sticky_location = None
 
     def avoid_location(self, location: ServiceLocation, now: float) -> None:
-        """Make calls avoid a location where no server answered, and stop sticking to it."""
+        """Make calls avoid a location for a moment because its server did not answer, even if it is sticky."""
         self.clear_sticky_location(location)
         others = {
             other: at
@@ -206,7 +211,7 @@ class RetryBudget:
         raise NotReadyError(str(self.last_wait_reason)) if self.last_wait_reason else DiscoveryTimeoutError(())
 
     def may_retry_discovery(self, error: ClientError, now: float) -> bool:
-        """Record that discovery found no location, and return whether to repeat it after a delay."""
+        """Record that no location was found for the call, and return whether to search again after a delay."""
         self.last_wait_reason = error
         if self.waits_for_ready:
             return True
@@ -236,7 +241,7 @@ class RetryBudget:
 def _is_connect_failure(details: str, location: ServiceLocation) -> bool:
     """Return whether an error's details say that gRPC could not connect to this location.
 
-    A server that passes such a text on names another port.
+    The port must match, because a server may pass on the same error text from one of its own calls.
     """
     return details.startswith("failed to connect to all addresses") and f":{location.port}:" in details
 
@@ -261,7 +266,7 @@ class CallRouter(Generic[ChannelT]):
         stick_s: float,
         may_skip_balancer: bool,
     ) -> None:
-        """Create the router for one service. `may_skip_balancer` is the channels' argument `xds`."""
+        """Create the router for one service. `may_skip_balancer` is `balanced_channel`'s parameter `xds`."""
         self.service = service
         self.watch = watches.get_or_create(service)
         self.connections = connections
@@ -311,7 +316,7 @@ class CallRouter(Generic[ChannelT]):
         code: grpc.StatusCode | None,
         usual_duration: DurationEstimate | None = None,
     ) -> None:
-        """Record an attempt's outcome and release its connection. gRPC's threads may call it, so it closes nothing.
+        """Record how an attempt ended, and release its channel. This closes none, so gRPC threads may call it.
 
         Args:
             attempt: The try.
@@ -347,7 +352,8 @@ class CallRouter(Generic[ChannelT]):
     ) -> Generator[AskBalancerStep | WaitStep, ServiceLocation | None, ServiceLocation]:
         """Return the best location for a call, from a balancer or from the last known members.
 
-        A balancer is asked if it knows better, and its choice is used if it answers.
+        A balancer is asked if no member is known, or if `_needs_balancer` says so. If none answers, the client chooses
+        among the last known members.
         """
         watch, choice = self.watch, self.watch.picker
         if watch.state is ServiceWatchState.STARTING:

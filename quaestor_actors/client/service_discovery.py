@@ -15,17 +15,19 @@ from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
 
 TIMEOUT_S = 5.0
-"""The timeout of one discovery request, including the time to connect.
+"""The timeout in seconds of one discovery request, including the time to connect.
 
-The original project's client has none.
+The Python client of the C# project quaestor-mini-cluster, which this module replaces, has no timeout.
 """
 
 
 class ServiceDiscovery:
     """Asks one balancer for the locations of one service.
 
-    Code for the original's `quaestor.service_discovery` runs unchanged with this class. As there, each request has its
-    own connection, the fields may change between requests, and the request is sent when the first location is fetched.
+    This class is a drop-in replacement for `quaestor.service_discovery`, the Python client of the C# project
+    quaestor-mini-cluster. Like that client, it opens a connection for each request, lets the attributes change between
+    requests, and sends a request only when the first location is fetched.
+
     For frequent requests, or several balancers, use `Balancers`.
     """
 

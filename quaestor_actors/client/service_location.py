@@ -1,4 +1,4 @@
-"""The location of a service in a balancer's answer."""
+"""Defines `ServiceLocation`, a service's host and port, and parses these from a balancer's answer."""
 
 from __future__ import annotations
 
@@ -9,9 +9,10 @@ from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesResponse
 
 @dataclass(frozen=True, slots=True)
 class ServiceLocation:
-    """One healthy location of a service.
+    """The host and port at which a healthy member serves a service.
 
-    The names of the class and its fields are those of the original project's client.
+    The class and its fields are named as in the Python client of the C# project quaestor-mini-cluster, for
+    compatibility.
     """
 
     service_name: str

@@ -1,9 +1,8 @@
 """Keeps the member list of each service up to date, and reports call counts to the balancers.
 
-The channels of one `Balancers` share these watches.
-
-Each service in use has a thread with one open `PollService` request. It is the same for asyncio, so a busy event loop
-delays no update. The thread ends when the service has had no call for a while; the last members stay.
+Each service in use has one watch, which all channels of a `Balancers` object share. The watch has a thread that keeps a
+`PollService` request open. Asyncio clients use such a thread too, so that a busy event loop delays no update. When the
+service has had no call for a while, the thread ends, and the last member list is kept.
 """
 
 from __future__ import annotations
@@ -51,11 +50,10 @@ The delay starts at `FIRST_RETRY_DELAY_S` and doubles.
 
 FAILURE_REPORT_WINDOW_S = 0.5
 FAILURE_REPORT_INTERVAL_S = 0.05
-"""The seconds between the quick reports to a balancer that follow a failed call.
+"""The seconds between two reports of call counts to a balancer, shortly after a call has failed.
 
-They are sent for `FAILURE_REPORT_WINDOW_S` seconds after the failure.
-
-So all clients avoid a failing member before each has found out by itself.
+Reports are this frequent for `FAILURE_REPORT_WINDOW_S` seconds after the failure. Thus the balancer can make all
+clients avoid a failing member before each has found out by itself.
 """
 
 MAX_FAILURE_REPORT_BURST = 10
@@ -138,7 +136,7 @@ class ServiceWatch:
     """
 
     def __init__(self, service: str, watches: ServiceWatches) -> None:
-        """Create the watch in the idle state."""
+        """Create the watch of one service. Its thread starts only when the service is used."""
         # Reentrant: a garbage-collected call ends, perhaps on the thread that holds the lock.
         self.lock = threading.RLock()
         self.state = ServiceWatchState.IDLE
@@ -161,7 +159,7 @@ class ServiceWatch:
         self._skip_long_poll_until = -math.inf
         self._last_call_failed_at = -math.inf
         self._next_failure_report_at = math.inf
-        """The earliest time at which the open poll may be cancelled to report a failed call at once."""
+        """The earliest time at which a failed call may interrupt the long poll, to be reported without delay."""
         self._report_budget_refilled_at = -math.inf
 
     @property
@@ -343,11 +341,9 @@ class ServiceWatch:
     def _discover_members(
         self, stub: ServiceDiscoveryGrpcStub, timeout_s: float, on_answer: Callable[[], None]
     ) -> None:
-        """Get the members with `DiscoverServices` from a balancer that has no `PollService`.
+        """Get the member list with `DiscoverServices` from a balancer that does not support `PollService`.
 
-        These members are used only while the balancer does not answer.
-
-        These members are used only while the balancer does not answer.
+        The list is only a fallback: calls ask that balancer for a location as long as it answers.
         """
         request = DiscoverServicesRequest(scope=self._watches.scope, service_name=self._service)
         answer = PollServiceResponse(has_own_ranking=True)
@@ -410,7 +406,7 @@ def _make_uncancellable_future() -> Future[None]:
 def _is_this_host(host_name: str, _minute: int) -> bool:
     """Return whether a host name refers to this machine, without sending it a packet.
 
-    The result is cached for the given minute.
+    The caller passes the current minute as `_minute`, so that the cached result expires after a minute.
     """
     if host_name.startswith("unix:"):
         return True

@@ -20,10 +20,10 @@ class XdsTarget(NamedTuple):
     options: tuple[tuple[str, Any], ...]
     """The options for the gRPC channel."""
     balancer: int
-    """The index of the balancer that serves this xDS target.
+    """The index of the balancer that is the xDS control plane for this target.
 
-    gRPC continues with what it knows when that balancer has ended, and looks for another one only when it needs
-    something new.
+    If that balancer ends, gRPC keeps using the configuration that it has. It looks for another balancer only when it
+    needs something new.
     """
     balancer_outage_count: int
     """The balancer's number of outages at the time when the target was found."""
@@ -32,11 +32,12 @@ class XdsTarget(NamedTuple):
 def build_xds_target(address: str, answer: FindXdsResponse, *, balancer: int, losses: int) -> XdsTarget:
     """Build the xDS target of a service from the `FindXds` response of the balancer at an address.
 
-    gRPC's own way to name the servers is the environment. But it reads that once, for all channels of the process, and
-    child processes inherit it: a client of two clusters, or one with a control plane of its own, would break. So this
-    uses the option with which gRPC's own tests name them for one channel. Its price is a connection to the server for
-    each channel, and that gRPC's own dump of configurations (CSDS) lacks it:
-    https://github.com/grpc/grpc/blob/master/include/grpc/impl/channel_arg_names.h
+    The target names its xDS server in a channel option that gRPC has for its own tests. The regular way is an
+    environment variable, but gRPC reads that once for all channels of the process, and child processes inherit it. That
+    would break a client of two clusters, or one with a control plane of its own.
+
+    The option has two drawbacks: each channel opens its own connection to the server, and gRPC's dump of configurations
+    (CSDS) omits it. See https://github.com/grpc/grpc/blob/master/include/grpc/impl/channel_arg_names.h
     """
     # Only clients of balancers with xDS need it.
     import json  # noqa: PLC0415

@@ -22,8 +22,6 @@ FORWARDED_KEY = "quaestor-forwarded"
 """The metadata key which shows that a member has already forwarded a call.
 
 Such a call is not forwarded again, to prevent loops.
-
-Such a call is not forwarded again, to prevent loops.
 """
 
 OPTIONS = (
@@ -81,7 +79,7 @@ class Route:
 
 
 def forwarded(metadata: Metadata) -> Metadata:
-    """Return the metadata with which a call is forwarded to the leader."""
+    """Return a call's metadata for forwarding to the leader: without gRPC's own keys, plus `FORWARDED_KEY`."""
     own = (
         (key, value)
         for key, value in metadata
@@ -193,7 +191,7 @@ def _make_stream_forwarder(call: Any) -> Callable[[Any, grpc.ServicerContext], I
 
 
 def _start_leader_call(call: Callable[..., Any], request: Any, context: grpc.ServicerContext) -> Any:
-    """Start the forwarded call to the leader, and cancel it when the client's call ends."""
+    """Start a call to the leader on behalf of a client. It is cancelled when the client's call ends."""
     is_over = threading.Event()
     requests = request if isinstance(request, bytes) else _relay_requests(request, is_over)
     metadata = add_trace_metadata(forwarded(tuple(context.invocation_metadata())))
@@ -209,9 +207,10 @@ def _start_leader_call(call: Callable[..., Any], request: Any, context: grpc.Ser
 
 
 def _relay_requests(requests: Iterator[bytes], is_over: threading.Event) -> Iterator[bytes]:
-    """Yield a client's streamed requests for the forwarded call.
+    """Yield a client's streamed requests, so that they can be forwarded to the leader.
 
-    If the client is lost, wait for the end of the call, because its stream is incomplete.
+    If the client disconnects, block until the call is over. Returning would make the incomplete stream look complete to
+    the leader.
     """
     try:
         yield from requests

@@ -1,4 +1,4 @@
-"""The SDK for groups, for programs without asyncio."""
+"""Provides `Cluster`, with which a program without asyncio joins a group and elects a leader."""
 
 from __future__ import annotations
 
@@ -240,8 +240,9 @@ class Cluster(BaseCluster):
     def leave(self, timeout_s: float = LEAVE_TIMEOUT_S) -> None:
         """Leave the group, and wait until `on_stop` has returned. A second call does nothing.
 
-        If this process leads, its work gets this time to end first. If the work itself calls this, the process leaves
-        after the end of the work, so this does not wait.
+        If this process is the leader, the function given to `run_while_leading` first gets `timeout_s` seconds to end.
+        If that function itself calls `leave`, the call returns at once, and the process leaves when the function has
+        ended.
         """
         end = time.monotonic() + timeout_s
         self._membership.leave(timeout_s, threading.get_ident())

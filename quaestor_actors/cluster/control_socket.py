@@ -36,9 +36,9 @@ MAX_LINE_BYTES = 4_000_000
 """The maximum size of one message line on the control socket, in either direction."""
 
 SUPERVISOR_ENV_VARIABLES = frozenset({"QUAESTOR_MEMBER", "NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"})
-"""The environment variables that are removed when a service starts the peers daemon.
+"""The environment variables that the peers daemon must not inherit from the service that starts it.
 
-They would make a cluster or systemd treat the daemon as a part of that service.
+With them, a cluster or systemd would treat the daemon as a part of that service.
 """
 
 MAX_READ_BYTES = 262_144
@@ -58,9 +58,9 @@ class PeersDaemonConnection:
     """A connection between a process and the peers daemon."""
 
     def __init__(self, connected_socket: socket.socket, pid: int) -> None:
-        """Store the connected socket, and the pid that must get SIGTERM to stop the daemon.
+        """Store the connected socket, and the pid to which SIGTERM is sent to stop the daemon.
 
-        `close` closes the socket.
+        The connection owns the socket from now on, and `close` closes it.
         """
         self.pid = pid
         self._socket = connected_socket

@@ -53,9 +53,9 @@ class PeersDaemonStarter:
             self._next_attempt_at = time.monotonic() + DAEMON_START_INTERVAL_S
 
     def close(self) -> None:
-        """Release the start lock, and reap the starting process in the background.
+        """Release the start lock, and reap the child process that has launched the daemon.
 
-        Call this once a daemon runs. The process that was to start it may be slow to exit.
+        Call this once a daemon runs. The child is reaped on a background thread, because it may be slow to exit.
         """
         if self._process is not None:
             # Until then, the service has a child of ours. Waiting for it here could take longer than a term lasts.

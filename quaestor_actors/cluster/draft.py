@@ -1,4 +1,4 @@
-"""Buffers the changes that a `transact` function makes to a shared state until they are written."""
+"""Collects the changes that a user's function makes in `State.transact`, to write them atomically."""
 
 from __future__ import annotations
 
@@ -13,9 +13,10 @@ _ITERATION_ERROR_MESSAGE = "a function of `transact` can use only keys that it n
 
 
 class Draft(MutableMapping[str, Any]):
-    """The mapping that a `transact` function gets, a snapshot of a shared state plus its own changes.
+    """The dictionary that `State.transact` passes to the user's function: a snapshot that records changes.
 
-    What the function changes inside a value is written, too. It can use any key, but not ask for all.
+    Changes inside a value, such as appending to a list, are written too. The function can read and write any key by
+    name, but cannot list or count the keys.
     """
 
     def __init__(self, entries: Mapping[str, tuple[str, int]]) -> None:
@@ -50,7 +51,7 @@ class Draft(MutableMapping[str, Any]):
         self._assigned_keys.discard(key)
 
     def __iter__(self) -> Iterator[str]:
-        """Raise TypeError, because other keys may appear before the changes are written."""
+        """Raise TypeError: a transaction cannot list all keys, as other members may add some meanwhile."""
         raise TypeError(_ITERATION_ERROR_MESSAGE)
 
     def __len__(self) -> int:
@@ -74,7 +75,7 @@ class Draft(MutableMapping[str, Any]):
         return {key: self._entries[key][1] if key in self._entries else 0 for key in self._values}
 
     def _encode_changes(self) -> dict[str, str | None]:
-        """Return the JSON text to write for each changed key, or None for a key to delete.
+        """Return a mapping from each changed key to its new JSON text, or to None if the key is deleted.
 
         Raises:
             TypeError: a value is no JSON.

@@ -1,4 +1,4 @@
-"""The errors of the SDK for groups."""
+"""Defines the exceptions that `Cluster` and the rest of `quaestor_actors.cluster` raise."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Queues of group events that a program has not consumed yet."""
+"""Queues the events of a group, such as joins and leader changes, until the program reads them."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""Receives messages from other members, and has the program handle each one only once.
+"""Receives messages from other members, and passes each to the program's handler only once.
 
-A message arrives again if its connection broke before the answer was back. It then has the same key.
+A sender repeats a message if its connection broke before the answer came back. The repeat has the same unique key, by
+which it is recognised as a duplicate.
 """
 
 from __future__ import annotations
@@ -220,7 +221,7 @@ class MessageHandlerPool:
     def release_slot_while_waiting(self) -> Iterator[None]:
         """Let another message be handled while the calling handler waits for another member's answer.
 
-        Otherwise two members whose functions ask each other could wait for each other.
+        Otherwise two members whose handlers ask each other could deadlock, with all of their handler threads waiting.
         """
         if get_ident() not in self._thread_ids:
             yield

@@ -86,7 +86,7 @@ def build_join_request(  # noqa: PLR0913 - the arguments of `Cluster`
 
 
 def to_json_object(name: str, value: Mapping[str, object]) -> JsonObject:
-    """Return a copy of a mapping argument that was converted to JSON and back.
+    """Check that a user's mapping is valid JSON and not too large, and return a deep copy of it.
 
     Raises:
         TypeError: it is no JSON object.

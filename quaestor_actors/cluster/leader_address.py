@@ -45,7 +45,8 @@ def _compile_path_prefix_pattern(root: str) -> re.Pattern[str]:
 def find_other_leader(cluster: BaseCluster) -> Peer | None:
     """Return the leader if it is another process, and otherwise None.
 
-    This process can still be named as the leader while its term is ending, and then does not answer.
+    This process is excluded because it may still be listed as the leader while its term is ending, when it no longer
+    serves leader-only requests.
     """
     leader = cluster.get_leader_info()
     return None if leader is None or leader.identifier == cluster.identifier else leader

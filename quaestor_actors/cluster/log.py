@@ -1,4 +1,4 @@
-"""The log of the SDK."""
+"""Provides the logger of `quaestor_actors.cluster`, without importing `logging` before it is needed."""
 
 from __future__ import annotations
 

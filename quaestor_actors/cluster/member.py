@@ -20,11 +20,11 @@ if TYPE_CHECKING:
 
 ANSWER_TIMEOUT_S = 10.0
 ANSWER_GRACE_PERIOD_S = 1.0
-"""The extra seconds to wait after a request's timeout, so that the daemon can report why it failed."""
+"""The extra seconds that `ask` waits after its timeout, so that the daemon can report why it failed."""
 
 
 class Stats(NamedTuple):
-    """The statistics of one member."""
+    """The figures that `Cluster.stats` returns, such as the group's size and whether this process leads."""
 
     members: int
     leads: bool

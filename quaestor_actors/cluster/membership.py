@@ -69,9 +69,9 @@ Python may miss a signal that comes just before a wait, and handle it only after
 """
 
 SELF_WAKING_MESSAGE_NAMES = frozenset({"answered", "handed", "message", "value", "written"})
-"""The names of the daemon's messages that wake only their own thread or task, not all waiters.
+"""The names of the daemon's messages that change nothing that callers of `wait_until` wait for.
 
-They change nothing for which `wait_until` waits.
+Such a message wakes only the thread or task that it is meant for, instead of all waiting ones.
 """
 
 Listener = Callable[[Event | None], object]
@@ -108,17 +108,17 @@ class GroupMembership:
         self._view_valid_until = 0.0
         """The time until which the view of the group is known to be valid."""
         self._is_awaiting_term_message = False
-        """Whether a message from the daemon about this process's term is expected next.
+        """Whether the daemon's message `leads`, which says if this process is the leader, is expected next.
 
-        Until it arrives, the view stays as it was.
+        Until it arrives, the view of the group is not updated, so that the view cannot contradict `is_leader`.
         """
         self._delayed_term_messages: list[tuple[str, MessageFromDaemon]] = []
-        """The messages about a new term that are held back until the shared states have been reloaded.
+        """The daemon's messages about a new leader term that wait until the shared states are reloaded.
 
-        The local copies of those states may predate a restore.
+        Otherwise this process could lead with local copies of the states from before etcd was restored.
         """
         self._has_unpublished_updates = False
-        """Whether the daemon has sent an update that is not in the view yet."""
+        """Whether the daemon has reported changes of the group that `view` does not show yet."""
         self._leave_reasons: dict[str, str] = {}
         self._leader_change_reason = ""
         self._daemon_error = self._etcd_error = ""
@@ -128,7 +128,10 @@ class GroupMembership:
         """Whether the member has joined over the current connection."""
         self._is_leaving = self._has_ended = False
         self._heartbeats_end_at = inf
-        """The time at which the heartbeats stop, which ends the current term."""
+        """The time at which a leaving member stops its heartbeats, or infinity if it is not leaving.
+
+        Without heartbeats, its term as leader ends even if its work is still running.
+        """
         self._leave_deadline = inf
         self._last_received_at = self._next_heartbeat_at = self._next_poll_at = 0.0
         self.outbox = MemberOutbox()
@@ -210,7 +213,7 @@ class GroupMembership:
             )
 
     def check_condition(self, condition: Callable[[], bool]) -> bool:
-        """Return whether a wait condition holds, and raise an error if it never will.
+        """Call `condition` and return its result. If it is false and the membership is over, raise an error.
 
         Raises:
             ClusterError: it does not, and never will: the member cannot join, or has left.
@@ -407,7 +410,11 @@ class GroupMembership:
             self._wake_connection_thread()
 
     def has_left(self, worker: int) -> bool:
-        """Return whether the member has left, or waits only for the given thread's or task's own work."""
+        """Return whether a thread or task that has called `leave` can stop waiting.
+
+        It can if the member has left. It also can if it runs leader work itself, because the member leaves only after
+        that work.
+        """
         return self.has_ended or self._term_tracker.is_running_leader_work(worker)
 
     def leave(self, timeout_s: float, worker: int) -> None:
@@ -502,7 +509,7 @@ class GroupMembership:
         return was_connected
 
     def _sleep_and_process_deadlines(self, duration_s: float) -> None:
-        """Wait for a duration, and keep processing the deadlines of terms meanwhile."""
+        """Sleep for a duration, but wake up to handle deadlines that pass meanwhile, such as a term's end."""
         end = read_boot_clock() + duration_s
         while not self._has_ended and (now := read_boot_clock()) < end:
             self._wait_for_message(min(self._process_deadlines(), end) - now)
@@ -671,7 +678,7 @@ class GroupMembership:
         )
 
     def _publish_view(self) -> None:
-        """Rebuild the view of the group if it has changed, and send the changes to all listeners as events."""
+        """Update `view` to the current members and leader, and send each difference to the event listeners."""
         before, leader, why = self.view, self._leader_identifier, self._leader_change_reason
         if leader == self.identifier and self._term_tracker.stop_reason and self.current_term is None:
             leader, why = "", why or self._term_tracker.stop_reason

@@ -49,7 +49,7 @@ class MemberOutbox:
 
     @property
     def has_outdated_answer(self) -> bool:
-        """Whether a request still waits for the daemon to replace its answer from a previous connection."""
+        """Whether the local copy of a shared state has not been reloaded since the last reconnect."""
         return any(
             each.is_outdated and not self.explain_missing_feature(each.required_daemon_feature)
             for each in self.pending_requests

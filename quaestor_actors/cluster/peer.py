@@ -1,6 +1,6 @@
-"""The value classes for a group's members and for its events.
+"""Defines `Peer`, which describes a group member, and the events of a group, such as `Joined`.
 
-These are no dataclasses, because that module takes a fifth of the SDK's time to load.
+The classes are written by hand, because importing `dataclasses` would take a fifth of this package's import time.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from typing import Any
 
 
 class _ValueObject:
-    """A base class whose instances are equal if their class and all their fields are."""
+    """A base class that compares instances by their class and their fields, as a dataclass does."""
 
     __slots__ = ()
     __match_args__: tuple[str, ...] = ()

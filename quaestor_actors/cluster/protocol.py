@@ -114,7 +114,7 @@ class JoinFields(MemberUpdateFields, total=False):
 class HandOverRequestFields(RequestIdField):
     """The fields of the message `hand_over`, which asks the leader to step down.
 
-    A command, which has not joined the group, adds `group` and `by`.
+    A CLI command is not a member of the group, so it also sends the group's name in `group`, and who is asking in `by`.
     """
 
     to: str | None
@@ -123,7 +123,7 @@ class HandOverRequestFields(RequestIdField):
 
 
 class StopLeadingFields(TypedDict):
-    """The fields of `stop`, which tells a leader to end its term, and of the answer `stopped`."""
+    """The fields of two messages: `stop`, which tells a leader to end its term, and its reply `stopped`."""
 
     token: int
     why: str
@@ -143,9 +143,9 @@ class WriteValueFields(ReadValueFields):
 
 
 class OneWayMessageFields(_MessageContent, RequestIdField):
-    """The fields of `tell`, which sends other members a message that needs no answer.
+    """The fields of the message `tell`, which sends other members a message that needs no answer.
 
-    If it has an id, only a failure repeats that id.
+    The `id` is optional. The daemon replies with that id only if the request fails.
     """
 
     to: str | None
@@ -326,16 +326,18 @@ class StateUpdateFields(RequestIdField):
 class HandOverDoneFields(RequestIdField, total=False):
     """The fields of the message `handed`, which confirms that the leader has stepped down.
 
-    The SDK answers without `to` if the leader's own work has asked.
+    `to` is missing if the leader's own work has asked for the handover: the library then creates this reply itself,
+    without waiting for the next leader.
     """
 
     to: str
 
 
 class OutageFields(RequestIdField):
-    """The fields of the messages that report the start or the end of an outage.
+    """The fields of the two messages with which the peers daemon reports the start or end of an outage.
 
-    They are `stale`, which has a request id, and `trouble`, which has none.
+    `stale` concerns one subscription to a shared state, and has its request id. `trouble` concerns etcd as a whole, and
+    has no id.
     """
 
     reason: str | None

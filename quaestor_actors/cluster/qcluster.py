@@ -28,10 +28,11 @@ _STANDALONE_ETCD_NAME = "the peers daemon's own"
 
 
 class QCluster(BaseCluster):
-    """A member of a group whose configuration names all members.
+    """A group member with the interface of the package QCluster, whose configuration lists all peers.
 
-    The peers do not connect to each other. The first identifier in the alphabet names the group, so all files need the
-    same one there. The hosts and ports are what `get_leader_info` returns.
+    The peers do not connect to each other. By default, the group is named after the peer identifier that sorts first,
+    so that identifier must be the same in every peer's configuration. The configured hosts and ports are what
+    `get_leader_info` returns.
     """
 
     def __init__(
@@ -130,7 +131,7 @@ def join_address(host: str, port: int) -> str:
 
 
 def _reject_wildcard_host(host: str) -> None:
-    """Raise `JoinError` for a wildcard address, because all peers' files must name the same hosts."""
+    """Raise `JoinError` for an address such as 0.0.0.0, by which other peers cannot refer to this one."""
     if host in {"0.0.0.0", "::"}:  # noqa: S104 - nothing listens there
         raise JoinError(
             f"listen_host is {host}, which names no machine: with cookieFile, write the address that the other files "

@@ -1,4 +1,4 @@
-"""Reads the peers in a configuration of the package QCluster."""
+"""Validates the peers in a configuration written for the package QCluster, and turns them into `Peer`s."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A request to the peers daemon, and its answer."""
+"""Tracks a request to the peers daemon until it is answered, and turns a failure into an exception."""
 
 from __future__ import annotations
 
@@ -56,9 +56,9 @@ class DaemonRequest:
         self.worker = worker
         self.timeout_s = timeout_s or (HAND_OVER_TIMEOUT_S if name == "hand_over" else REQUEST_TIMEOUT_S)
         self.request_id = 0
-        """The id of the request, which the membership sets.
+        """The id by which the daemon's answer is matched to this request.
 
-        The membership also sets the term in whose work the request was made.
+        `MemberOutbox.add_request` sets it, together with the leader term in which the request was made.
         """
         self.lead: TermState | None = None
         self.is_queued = True
@@ -71,7 +71,7 @@ class DaemonRequest:
         return encode_line({self.name: {**self.fields, "id": self.request_id}})
 
     def receive(self, answer: MessageFromDaemon) -> None:
-        """Finish the request with the daemon's answer. This runs on the membership's thread."""
+        """Store the daemon's answer and wake the caller. This runs on the thread that talks to the daemon."""
         self.finish(answer)
 
     @property
@@ -86,7 +86,7 @@ class DaemonRequest:
 
     @property
     def is_outdated(self) -> bool:
-        """Whether the request's answer came over a previous connection and has not been replaced yet."""
+        """Whether the request's data must be loaded again after a reconnect. Only `LocalStateCopy` needs that."""
         return False
 
     def fail(self, kind: FailureKind, reason: str) -> None:

@@ -129,11 +129,12 @@ class DaemonEtcdSnapshot(TypedDict):
 class DaemonSnapshot(TypedDict, total=False):
     """The peers daemon's snapshot of all groups in all etcds that it uses.
 
-    It is the payload of the message `shown`. Without a daemon, it has only `stores`.
+    The daemon sends it in the message `shown`, as its answer to `show`. If no daemon runs, a snapshot has only the key
+    `stores`.
     """
 
     version: str
     code: tuple[str, int, int] | None
-    """The installation whose code the daemon runs, as a JSON list of the fields of `Installation`."""
+    """The installed copy of this package that the daemon runs, as a list of the fields of `Installation`."""
     pid: int
     stores: Required[list[DaemonEtcdSnapshot]]

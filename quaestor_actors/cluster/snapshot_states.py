@@ -23,8 +23,8 @@ class EtcdHostState(StrEnum):
 
     SERVES = "serves"
     WAITS = "waits"
-    """The state of a host that answers while its etcd does not.
+    """The state of a host whose peers daemon answers, but whose etcd does not.
 
-    Either there is no majority, or etcd does not run.
+    Either etcd has no quorum, or its process does not run.
     """
     LOST = "lost"

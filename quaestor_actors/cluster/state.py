@@ -55,17 +55,18 @@ class BaseSharedState(Mapping[str, Any]):
 
     @property
     def revision(self) -> int:
-        """The revision up to which this process knows all changes. It rises with each change.
+        """The etcd revision up to which this process knows all changes. It rises with each change.
 
-        Read it before the values: then `changes(since=...)` misses nothing that they do not have.
+        To follow a state without gaps, first read `revision`, then read the values, and then pass that revision to
+        `changes(since=...)`.
         """
         return self._local_copy.revision
 
     @property
     def trouble(self) -> str:
-        """The reason why the local copy may be stale, or "" if it is current.
+        """The reason why this process's copy of the state may be out of date, or "" if it is current.
 
-        An example is an etcd without a majority.
+        For example, etcd may have lost its quorum.
         """
         membership = self._membership
         why_over = membership.end_reason or self._local_copy.end_reason

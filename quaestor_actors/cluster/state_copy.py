@@ -1,6 +1,7 @@
-"""A process's subscriptions to a shared state, which are its local copy and its feeds of changes.
+"""Keeps a local copy of a shared state up to date, and buffers its changes for `State.changes`.
 
-Both are requests to the daemon that have many answers. A member sends them again over each new connection.
+Both work by a subscription, which is a request that the peers daemon answers again at each change. After a reconnect,
+the subscriptions are sent again.
 """
 
 from __future__ import annotations
@@ -23,22 +24,23 @@ if TYPE_CHECKING:
     )
 
 MAX_BUFFERED_CHANGE_BYTES = 20_000_000
-"""The approximate memory limit for the changes that a slow program has not read yet.
+"""The approximate memory limit for the changes of a shared state that the program has not read yet.
 
-etcd keeps the rest.
+Further changes are dropped, and fetched from etcd again when the program has caught up.
 """
 CHANGE_OVERHEAD_BYTES = 500
 """The estimated memory overhead of one buffered change, besides its value."""
 
 
 def _skip_wakeup() -> None:
-    """Do nothing, because callers wait for the state itself and not for a single answer."""
+    """Do nothing. This is the wakeup callback of subscriptions, for whose single answers nobody waits."""
 
 
 class BaseStateSubscription(DaemonRequest):
-    """A long-lived request to the daemon whose answers bring a shared state or its changes.
+    """The base class of subscriptions to a shared state: requests that the daemon answers many times.
 
-    Its `answer` is only set when no more of them will come.
+    Each answer brings a part of the state, or changes. The attribute `answer` is set only when the subscription has
+    ended.
     """
 
     fields: SubscribeStateFields
@@ -90,7 +92,7 @@ class LocalStateCopy(BaseStateSubscription):
         self._is_awaiting_full_state = False
 
     def encode(self) -> bytes:
-        """Encode the request for the whole state, and drop any chunks left from a broken connection."""
+        """Return the request line that asks for the whole state, and discard chunks of an interrupted load."""
         self._partial_entries = []
         self._is_awaiting_full_state = True
         self.stale_reason = "the state is being read"
@@ -98,7 +100,7 @@ class LocalStateCopy(BaseStateSubscription):
 
     @property
     def is_outdated(self) -> bool:
-        """Whether the copy came over a previous connection and has not been reloaded yet."""
+        """Whether the connection to the daemon was lost, and the copy has not been reloaded since then."""
         return bool(self.revision) and self.answer is None and (self.is_queued or self._is_awaiting_full_state)
 
     @property
@@ -110,7 +112,7 @@ class LocalStateCopy(BaseStateSubscription):
         return "" if self.answer is None else self.answer["failed"]["reason"]
 
     def has_loading_progressed(self, previous_parts: int) -> bool:
-        """Return whether loading the state has finished, has failed, or has brought further chunks."""
+        """Return whether loading has finished or failed, or more than `previous_parts` chunks have arrived."""
         return bool(self.revision or self.answer) or self.received_chunk_count > previous_parts
 
     def get(self, key: str) -> tuple[str, int] | None:
@@ -123,7 +125,7 @@ class LocalStateCopy(BaseStateSubscription):
         return 0 if found is None else found[1]
 
     def snapshot_entries(self) -> Mapping[str, tuple[str, int]]:
-        """Return a consistent snapshot of all entries. The caller must hold the membership's lock."""
+        """Return all entries as a mapping that later changes leave intact. Hold the membership's lock."""
         self._needs_copy_on_write = True
         return self._entries
 
@@ -131,7 +133,7 @@ class LocalStateCopy(BaseStateSubscription):
         return len(self._entries)
 
     def apply_chunk(self, fields: StateUpdateFields) -> None:
-        """Collect one chunk of the state or of a transaction, and apply all chunks after the last one."""
+        """Collect one chunk of an update from the daemon. When its last chunk arrives, apply the update."""
         if fields["revision"] != self._partial_revision:
             # If the daemon loses etcd while it sends the state, it begins anew.
             self._partial_entries, self._partial_revision = [], fields["revision"]
@@ -194,7 +196,7 @@ class StateChangeFeed(BaseStateSubscription):
         return not self._unread_changes and (self._is_full or self.answer is not None)
 
     def create_next_feed(self) -> StateChangeFeed | None:
-        """Return a new feed that continues where this full one stopped, or None if none can follow.
+        """Return a feed for the changes that this one dropped when it was full, or None if it has ended.
 
         Raises:
             ChangesLostError: they are not kept any more.
@@ -217,7 +219,7 @@ class StateChangeFeed(BaseStateSubscription):
 
 
 def ensure_local_state_copy(membership: GroupMembership, state: str, *, unsafe: bool) -> LocalStateCopy:
-    """Return this process's local copy of a state, subscribing if needed. It may still be empty.
+    """Return this process's copy of a shared state. If it has none, subscribe and return an empty one.
 
     Raises:
         ClusterError: this process is no member.

@@ -17,7 +17,7 @@ MAX_KEYS_PER_CHANGE = 100
 
 
 def validate_state_name(name: str, *, what: str = "the name") -> str:
-    """Return the name of a state, or a key, after validating it.
+    """Check that a shared state's name or key is a non-empty string within the size limit, and return it.
 
     Raises:
         ValueError: it is invalid.

@@ -1,4 +1,4 @@
-"""The public API for a term, which is the time in which this process is the leader."""
+"""Provides `Term`, with which a leader checks that it still leads, and writes values for its group."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ def build_write_fields(token: int, key: str, value: str | None) -> WriteValueFie
 
 
 def validate_value_key(key: str) -> str:
-    """Return the key of a group's value after validating it.
+    """Check that the key for `Term.write` or `Cluster.read` is a non-empty string, and return it.
 
     Raises:
         ValueError: it is invalid.

@@ -157,9 +157,9 @@ class TermTracker:
             self._confirm_if_stopped()
 
     def end_work(self, lead: TermState, work: LeaderWork, failure: str) -> None:
-        """Record that a user function has ended its work in a term.
+        """Record that a user function which ran during a leader term has ended.
 
-        If it has failed, another member is to lead.
+        If the function has failed, the term is stopped, so that another member becomes the leader.
         """
         lead.running_work.remove(work)
         if self._latest_term is not None and self._latest_term.token == lead.token:
@@ -168,16 +168,17 @@ class TermTracker:
             self._confirm_if_stopped()
 
     def find_answer_deadline(self, lead: TermState) -> float:
-        """Return the time until which a term's work may wait for an answer from the daemon.
+        """Return the time until which a leader's function may wait for an answer from the daemon.
 
-        Work that was asked to stop has no time left after the term, so its deadline is earlier.
+        That is normally the end of the term. If the function was asked to stop, the process would exit right at that
+        end, so the deadline is earlier by the safety margin.
         """
         return lead.until - self._safety_margin_s if lead.stop_reason else lead.until
 
     def enforce_deadlines(self, now: float) -> float:
-        """Exit the process if work has outlived its term, and return when the next check is due.
+        """Exit the process if a leader's function still runs after its term. Return the time of the next check.
 
-        If work does not end soon after its term, the process ends: another member is about to lead.
+        The exit is necessary because another member is about to become the leader.
         """
         self._previous_terms = [each for each in self._previous_terms if each.running_work]
         at = inf

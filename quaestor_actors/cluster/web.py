@@ -138,8 +138,9 @@ class _LeaderOnlyRule:
     def _is_leader_only_path(self, path: str, roots: Sequence[str]) -> bool:
         """Return whether any web framework could route a request's path to a leader-only path.
 
-        They differ, and the one behind this guard is unknown. Sending the leader an extra request is harmless, but a
-        follower must never answer one of the leader's.
+        Frameworks normalise paths differently, and this middleware does not know which one it wraps. So it errs towards
+        True: redirecting an ordinary request to the leader is harmless, but a follower must never answer a leader-only
+        request.
         """
         for whole in (path, _extract_url_path(path)):
             mounts = [root.rstrip("/") for root in roots if root.strip("/") and whole.startswith(root.rstrip("/"))]
@@ -174,7 +175,7 @@ def _extract_url_path(path: str) -> str:
 
 
 def _iter_route_variants(route: str) -> Iterator[str]:
-    """Yield a route as it is, with single slashes, and without dot segments."""
+    """Yield three forms of a URL path: as given, with repeated slashes merged, and with `..` resolved."""
     yield route
     # In a router's regular expression, `$` also matches before a last line feed.
     merged = re.sub("/+", "/", f"/{route}").removesuffix("\n")

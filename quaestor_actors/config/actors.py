@@ -139,7 +139,10 @@ def _read_actor_hosts(
 def _check_required_capabilities(
     spec: ActorSpec, section: ConfigSection[ActorKeys], hosts: ConfiguredHosts, report: ConfigReport
 ) -> None:
-    """Report required capabilities that no host has, and an actor's hosts that miss one of them."""
+    """Report an error if no host has a capability that an actor requires.
+
+    Also report an error if a host that the actor names in `hosts` lacks such a capability.
+    """
     if not hosts.are_all_valid or not hosts.specs or section.invalid_keys & {"hosts", "requires"}:
         return
     entry = section.entries.get("requires")

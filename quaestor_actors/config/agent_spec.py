@@ -115,9 +115,9 @@ def _build_restart_spec(keys: AgentKeys) -> RestartSpec:
 
 
 def with_release(spec: AgentSpec, directory: Path, links: Mapping[str, str], *, is_one_off: bool) -> AgentSpec:
-    """Return an agent's specification with the release directory that its symlinked paths point to.
+    """Return an agent's specification with `release` set to the directory of the deployed version.
 
-    The release is the target of the link that leads to the agent's program, directory or files.
+    That directory is the target of the symbolic link in the path of the agent's program or files.
 
     Args:
         spec: the specification of the agent.

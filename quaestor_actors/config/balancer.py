@@ -237,7 +237,7 @@ def _build_etcd_store_specs(
 def warn_of_unknown_workers(
     file: BalancerFile | None, managed_claims: Iterable[PortClaim], report: ConfigReport
 ) -> None:
-    """Warn of `Worker` agents in the balancer's file that the cluster does not run."""
+    """Warn of each `Worker` address in the balancer's file at which the cluster runs no service."""
     known = {(own.port, normalize_host_name(own.host_name)) for own in managed_claims}
     for worker in () if file is None else file.worker_port_claims:
         is_known = (worker.port, normalize_host_name(worker.host_name)) in known
@@ -257,9 +257,9 @@ def _check_mutual_tls(section: ConfigSection[LoadBalancerKeys], report: ConfigRe
 
 
 def _check_ranking_plugin(section: ConfigSection[LoadBalancerKeys], report: ConfigReport) -> None:
-    """Test the user's ranking plugin in a separate process, and report if it fails.
+    """Test the user's own algorithm for ranking locations, and report an error if it fails.
 
-    The process is separate because it runs the user's code.
+    The test runs in a separate process, because the plugin is the user's code.
     """
     if "ranking" in section.invalid_keys or section.keys.ranking in _BUILTIN_RANKINGS:
         return
@@ -296,9 +296,9 @@ def _check_ranking_plugin(section: ConfigSection[LoadBalancerKeys], report: Conf
 
 
 def _check_external_agent(agent: AgentSection, report: ConfigReport, *, is_cluster_file: bool) -> None:
-    """Report the errors of an agent in the balancer's file, and warn of keys without effect.
+    """Validate an agent in the balancer's configuration file, and warn of keys that the balancer ignores.
 
-    With `is_cluster_file`, a cluster shares the file and may use the other keys.
+    With `is_cluster_file`, the file also configures a cluster, which may need those keys, so they get no warning.
     """
     section = agent.section
     if "processCount" in section.entries:

@@ -107,9 +107,9 @@ _BUILTIN_BALANCER_AGENT_KEYS = frozenset(
         "schedule",
     }
 )
-"""The keys that the built-in balancer's agent may set without a "has no effect" warning.
+"""The configuration keys that are accepted on the agent of the built-in balancer.
 
-They have an effect on the balancer, or at least agree with what it does.
+Any other key that differs from its default gets a "has no effect" warning.
 """
 
 
@@ -159,7 +159,7 @@ def load_cluster(
 
     The balancer's file is read if the cluster has a `LoadBalancer` agent without an executable.
 
-    The specification is that of one host. It leaves out agents that are pinned to other hosts.
+    The result describes the cluster for this host only: it leaves out agents that run only on other hosts.
 
     Args:
         directory: the directory of the files.
@@ -410,9 +410,9 @@ def _build_balancer_spec(agent: AgentSection, file: BalancerFile | None, ca_file
 
 
 def _find_own_etcd_host(etcd: EtcdAgentConfig | None, hosts: ConfiguredHosts) -> str | None:
-    """Return this machine's name in the `hosts` of an etcd that runs on several machines.
+    """Return the name under which this machine appears in the `hosts` list of the etcd agent.
 
-    Return None if there is no such name, or if `clusterConfig` has hosts.
+    Return None if etcd does not run on several machines, or if `clusterConfig` has its own `hosts` list.
     """
     return None if hosts.has_hosts_key or etcd is None or not etcd.has_multiple_hosts else etcd.host_name
 

@@ -1,4 +1,4 @@
-"""A digest of configuration files, by which hosts can tell whether they have the same configuration."""
+"""Hashes configuration files, so that hosts can check whether they have the same configuration."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _BOOLEAN_KEYS: Final = frozenset(
 )
 
 _FREE_FORM_MAPPING_KEYS: Final = frozenset({"environmentvariables", "settings"})
-"""The configuration keys that hold mappings in which the user chooses the names."""
+"""The configuration keys, such as `environmentVariables`, under which the user may write any names."""
 
 
 def compute_config_digest(documents: Iterable[yaml.Node]) -> str:
@@ -45,7 +45,8 @@ def compute_config_digest(documents: Iterable[yaml.Node]) -> str:
 def _normalize_value(value: Value, key: str = "", *, is_in_user_mapping: bool = False) -> Value:
     """Return a configuration value in canonical form, so that equal values get the same digest.
 
-    The canonical spelling is the one that earlier versions digest unchanged.
+    Booleans become `true` or `false`, and text is normalised to Unicode NFC. Files that are already spelled so keep the
+    digest that earlier versions computed.
     """
     match value:
         case dict():

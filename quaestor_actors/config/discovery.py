@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 def read_xds_section(
     section: ConfigSection[LoadBalancerKeys], report: ConfigReport
 ) -> tuple[XdsSpec | None, tuple[PortClaim, ...]]:
-    """Return the xDS server's specification and the port that it needs, and report errors in `xds`."""
+    """Read the `xds` section, report its errors, and return the xDS server's settings and port."""
     inner = read_server_section(section, "xds", XdsKeys, report, port=18000, package="xds-protos")
     if inner is None or inner.keys.port is None:
         return None, ()

@@ -31,11 +31,10 @@ class EtcdDataLocator:
     environ: Mapping[str, str]
 
     def find_data_directory(self, agent: AgentSection, port: int) -> Path | None:
-        """Return the data directory of an etcd whose command line quaestor generates.
+        """Return etcd's data directory: the configured `dataDirectory`, or else the default one.
 
-        Return None if the default is needed and this user has no home directory.
-
-        The default is not among the files of a run, because the data must survive a reboot.
+        The default is below the user's directory for persistent data, not in the runtime directory, because the data
+        must survive a reboot. Return None if the default is needed and the user has no home directory.
         """
         if (given := agent.section.keys.data_directory) is not None:
             return Path(make_absolute(self.directory / given))
@@ -44,13 +43,13 @@ class EtcdDataLocator:
 
 
 def needs_generated_data_dir_flag(agent: AgentSection, locator: EtcdDataLocator, port: int) -> bool:
-    """Return whether quaestor must choose the data directory of an etcd with a custom executable.
+    """Return whether quaestor must add `--data-dir` to the command line of a user's own etcd executable.
 
-    This concerns an agent with `executablePath` and without `hosts`, which may name only the program of the cluster's
-    etcd.
+    An etcd agent with `executablePath` and without `hosts` is normally started exactly as configured. Without
+    `--data-dir`, however, etcd would start empty in the current directory.
 
-    Such an agent is started as it is written. But without a place for its data, etcd would begin empty in the current
-    directory. Unless it has done so before, `dataDirectory` or the data in the default one show what is meant.
+    So the flag is added if the agent sets `dataDirectory`, or if quaestor's default directory already holds data. It is
+    not added if etcd already has data in the current directory.
     """
     section, keys = agent.section, agent.section.keys
     if (
@@ -102,9 +101,10 @@ def check_data_directory(agent: AgentSection, locator: EtcdDataLocator, port: in
 
 
 def _find_other_data_directory(locator: EtcdDataLocator) -> Path | None:
-    """Return another default directory that holds etcd data, or None if there is none.
+    """Return a directory in which an earlier etcd of this cluster has left data, or None.
 
-    It is that of another port, or of an etcd that was started with the user's own arguments.
+    The candidates are quaestor's default directories for any port, and `default.etcd`, which etcd uses when the user's
+    own arguments name no directory.
     """
     found = [locator.directory / "default.etcd"]
     if (state := _find_state_directory(locator.environ)) is not None:

@@ -81,7 +81,7 @@ class ConfigFiles:
         return select_main_config_file(self.directory, file_name)
 
     def find_secondary_file(self, file_name: str) -> Path:
-        """Return the path of the file beside the main one, such as the balancer's. It need not exist.
+        """Return the path of an additional configuration file, such as the balancer's. It need not exist.
 
         Raises:
             ConfigError: there are several.
@@ -250,7 +250,7 @@ class ArchivedConfigFiles(ConfigFiles):
         self._is_from_other_host = not configuration.digest
         """Whether the files were received from another host and are not yet written to this host's disk.
 
-        This host may include more files.
+        If so, `include` patterns are also matched against this host's disk, which may hold further files.
         """
 
     def find_main_file(self, file_name: str) -> Path:  # noqa: ARG002 - overrides
@@ -258,7 +258,10 @@ class ArchivedConfigFiles(ConfigFiles):
         return next(iter(self._contents_by_file))
 
     def find_secondary_file(self, file_name: str) -> Path:
-        """Return the path of the stored file beside the main one, or its default path if there was none."""
+        """Return the path of an additional file of the archived configuration, such as the balancer's.
+
+        If the archive has no such file, return the path that it would have in the configuration directory.
+        """
         found = (
             file
             for file in self._contents_by_file

@@ -19,9 +19,9 @@ if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport
 
 _WILDCARD_ADDRESS: Final = "0.0.0.0"  # noqa: S104 - nothing is bound
-"""The address that stands for all network interfaces.
+"""The IP address that stands for all network interfaces.
 
-The actors' port counts as taken on all addresses, because others cannot know which is used.
+The check for port conflicts uses it for a host's `adminPort`, because the address that the actors bind is not known.
 """
 
 
@@ -134,9 +134,9 @@ def read_hosts(
 def _check_unused_multi_host_keys(
     section: ConfigSection[ClusterKeys], chosen_host: str | None, report: ConfigReport
 ) -> None:
-    """Report `--host` and the keys for several hosts as useless in a cluster without `hosts`.
+    """Report settings that need several hosts, in a configuration that has no `hosts` key.
 
-    `--host` is an error, and the keys get a warning.
+    The option `--host` is an error. The keys `allowedNetworks` and `cookieFile` get a warning.
     """
     if chosen_host is not None:
         message = (

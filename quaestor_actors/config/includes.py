@@ -108,9 +108,9 @@ def _expand_include_pattern(pattern: str, place: PlaceInFile, files: ConfigFiles
 def _list_cached_include_files(
     pattern: str, error: UnresponsiveError, place: PlaceInFile, files: ConfigFiles, report: ConfigReport
 ) -> list[Path]:
-    """Return an `include` pattern's files from the configuration in force, when its directory hangs.
+    """Return the last known files of an `include` pattern whose directory does not respond.
 
-    Their agents must not seem removed while the directory does not respond.
+    They come from the running configuration, so that the agents in those files do not seem to have been removed.
     """
     if found := files.list_matching_files_in_force(pattern):
         report_cached_copy_used(error, place, report)

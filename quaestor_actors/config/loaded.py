@@ -1,4 +1,4 @@
-"""The result of loading a configuration."""
+"""Defines what the configuration loader returns: the cluster's settings, files and warnings."""
 
 from __future__ import annotations
 

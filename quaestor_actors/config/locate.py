@@ -1,8 +1,10 @@
 """Finds the configuration files in the named directory, the current one or the installed defaults.
 
-A file name may be in any case, and end in `.yaml`. Files with a similar name are not read; if the right one is missing,
-the message names them. Older releases of the original project have one file for both programs. It is read if the files
-of this project are missing.
+A file name may be in upper or lower case, and may end in `.yaml`. A file with a misspelt name is not read, but the "not
+found" error points to it.
+
+Old releases of the .NET Quaestor used one combined file for the cluster and the balancer. That file is read if the
+separate files are missing.
 """
 
 from __future__ import annotations
@@ -24,15 +26,16 @@ if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport
 
 LEGACY_COMBINED_FILE = "quaestor.config.yml"
-"""The name of the single configuration file for both cluster and balancer in old releases.
+"""The name of the old configuration file that holds the settings of both cluster and balancer.
 
-The original project used it before version 0.9.
+The .NET Quaestor, which this project derives from, used it before version 0.9.
 """
 
 _MISSPELT_NAME_SIMILARITY: Final = 0.8
-"""The similarity, from 0 to 1, at which a file name counts as a misspelt configuration file name.
+"""The minimum similarity, from 0 to 1, for a file name to count as a typo of the expected name.
 
-`quaestor.cluster.yml` is above it, and the name of the other configuration file is below.
+For example, `quaestor.cluster.yml` counts as a typo of `quaestor.cluster.config.yml`, but the name of the balancer's
+file does not.
 """
 
 _STEM_AND_SUFFIX_PATTERN: Final = re.compile(r"(.*?)((?:\.?ya?ml)*(?:\.txt)?)")
@@ -50,9 +53,9 @@ _FILE_COPY_SUFFIX_PATTERN: Final = re.compile(r"\(\d+\)|\b(copy|kopie)\b")
 def find_default_config_directory() -> Path:
     """Return the directory of the default configuration files that are installed with the project.
 
-    In a checkout, or an editable install of one, this is `conf` beside the package. Else setup.cfg names it, below the
-    data directory of the package's installation: the system's, a virtual environment's or the user's. It need not
-    exist.
+    In a source checkout or an editable install, this is `conf` beside the package. Otherwise it is
+    `share/quaestor-actors/conf` (see setup.cfg) in the data directory of the Python installation: the system's, a
+    virtual environment's or the user's. The directory need not exist.
     """
     site = Path(__file__).resolve().parents[2]
     checkout = site / "conf"
@@ -128,9 +131,9 @@ def _list_search_directories(explicit: Path | None, cwd: Path, defaults: Path | 
 
 
 def _check_user_named_file(file: Path, file_name: str) -> Path:
-    """Return the directory of a configuration file that the user named.
+    """Validate a configuration file that the user named, and return the directory that contains it.
 
-    Raise `ConfigError` if that file would not be the one that is read.
+    Raise `ConfigError` if the loader would ignore the file, because its name is wrong or another file takes precedence.
     """
     if not _is_same_name_in_any_spelling(file.name, file_name) and not _is_same_name_in_any_spelling(
         file.name, LEGACY_COMBINED_FILE
@@ -160,9 +163,9 @@ def find_files_in_any_spelling(directory: Path, file_name: str) -> list[Path]:
 
 
 def select_config_file(directory: Path, file_name: str) -> Path:
-    """Return the path of the configuration file `file_name`, however its name is spelled on disk.
+    """Return the path of the configuration file `file_name`, accepting any case and the suffix `.yaml`.
 
-    With several files, or none, it is the one with the usual name.
+    If several files match, or none does, return the path with exactly the name `file_name`.
 
     Raises:
         ConfigError: there are several files, and none has the usual name.

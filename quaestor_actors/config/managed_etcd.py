@@ -1,8 +1,10 @@
 """Generates the command line of an etcd that the cluster runs itself, from the list of its hosts.
 
-There are three kinds of KeyValueStore agents: an external etcd (`processCount: 0`), an executable that is started
-exactly as it is written, and an etcd whose arguments are generated here (without `executablePath`, with `hosts`, or
-with the data of such an etcd). `clusterConfig.etcd` stands for an agent of the third kind.
+A `KeyValueStore` agent is one of three kinds. With `processCount: 0`, it is an external etcd. With `executablePath`, it
+is started exactly as configured. Otherwise this module generates its arguments.
+
+The arguments are generated in spite of `executablePath` if the agent has `hosts`, or has data from an earlier start
+with generated arguments. They are also generated for the agent that `clusterConfig.etcd` creates.
 """
 
 from __future__ import annotations

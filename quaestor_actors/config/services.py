@@ -27,9 +27,10 @@ An example is `Greter` for `Greeter`.
 def read_services_section(
     balancer: ConfigSection[LoadBalancerKeys], report: ConfigReport
 ) -> tuple[tuple[ServiceSpec, ...], dict[str, PlaceInFile]]:
-    """Return each service's balancing settings and its position in the file, and report errors.
+    """Read the `services` section, and return each service's balancing settings and file position.
 
-    The settings are sorted, and leave out services that have only defaults. So neither of these is a change.
+    Errors are reported. The settings are sorted by name, and services that have only default values are left out. Thus
+    reordering the services, or writing out a default, does not count as a configuration change.
     """
     entry = balancer.entries.get("services")
     if entry is None or "services" in balancer.invalid_keys:

@@ -41,9 +41,9 @@ HostPortPairs = tuple[tuple[str, int], ...]
 
 
 def reject_misplaced_etcd_keys(agent: AgentSection, report: ConfigReport, *, may_be_pinned: bool = False) -> None:
-    """Report etcd's keys as errors on an agent that is not a `KeyValueStore`.
+    """Report an error for each etcd-only key on an agent that is not a `KeyValueStore`.
 
-    With `may_be_pinned`, `hosts` is allowed, because it may pin the agent to hosts.
+    With `may_be_pinned`, the key `hosts` is allowed, because other agents use it to choose their hosts.
     """
     if agent.agent_type in {"", KEY_VALUE_STORE}:
         return
@@ -84,7 +84,8 @@ def check_etcd_hosts(agent: AgentSection, report: ConfigReport) -> None:
 def list_external_etcd_addresses(agent: AgentSection) -> HostPortPairs:
     """Return the host and port of each endpoint of an external etcd.
 
-    Those from `hostName` and `ports` come first, unless only other keys name addresses.
+    The addresses from `hostName` and `ports` come first, then those from `hosts` and `endpoints`. The default
+    `hostName` is left out if only `hosts` or `endpoints` name addresses.
     """
     keys, entries = agent.section.keys, agent.section.entries
     ports = keys.ports or (DEFAULT_ETCD_PORT,)

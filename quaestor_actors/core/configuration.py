@@ -1,4 +1,4 @@
-"""A snapshot of the configuration files from which a cluster's specification was loaded."""
+"""Defines `Configuration`, a stored copy of the files from which a cluster can be loaded again."""
 
 from __future__ import annotations
 
@@ -34,12 +34,13 @@ class Configuration:
     folder: str
     """The absolute path of the configuration's directory, with its symbolic links unresolved."""
     links: Mapping[str, str]
-    """The target of each symbolic link in the path of the configuration directory.
+    """The target of each symbolic link in the path of the configuration directory, last link first.
 
-    The last link comes first. The targets identify the release.
+    A deployment switches such a link to a new directory, so the targets show which deployed version the files belong
+    to.
     """
     digest: str = ""
-    """The digest of the `ClusterSpec` that these files give, or empty if they are not loaded yet."""
+    """The hash of the files' settings, as in `ClusterSpec.digest`. It is empty until they are parsed."""
     secrets: Mapping[str, bytes] = field(default_factory=dict, repr=False)
     """The content of each `envFile` by its absolute path, and the value of each `{env:NAME}` by its name.
 
@@ -69,6 +70,6 @@ class Configuration:
         return is_same_place and (self.digest, self.secrets_digest) == (other.digest, other.secrets_digest)
 
     def differs_only_by_new_env_file(self, other: Configuration) -> bool:
-        """Return whether this configuration equals another one, except that it has an `envFile` that was missing."""
+        """Return whether the only difference from `other` is an `envFile` that was missing and now exists."""
         is_same = (self.folder, self.links, self.digest) == (other.folder, other.links, other.digest)
         return is_same and self.secrets.items() > other.secrets.items()

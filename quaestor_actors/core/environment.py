@@ -1,11 +1,11 @@
-"""Environment variables with a meaning for the cluster or its members."""
+"""Defines the names of the environment variables for etcd's login, the cookie and fencing tokens."""
 
 from __future__ import annotations
 
 STORE_USER_VARIABLE = "QUAESTOR_ETCD_USER"
-"""The name of the environment variable with the etcd user, used if the configuration names none.
+"""The name of the environment variable from which the cluster reads the user name for etcd.
 
-It is read from the cluster's environment, for a `StoreSpec` without a user.
+It is used only if the configuration names no user.
 """
 
 STORE_PASSWORD_VARIABLE = "QUAESTOR_ETCD_PASSWORD"  # noqa: S105 - the name of a variable

@@ -54,7 +54,7 @@ class Event(WireMessage):
     failed: bool | None = None
     """Whether a process of the member has ended unexpectedly, or could not be started."""
     restarts: int | None = None
-    """The number of restarts of a member since it was last started on request."""
+    """How often the member has been restarted since it was last started on request."""
     run: int | None = None
     """The sequence number of the run, if the event is about a job."""
     exit_code: int | None = None
@@ -68,7 +68,8 @@ if TYPE_CHECKING:
     class EventJson(TypedDict, total=False):
         """The JSON form of an `Event`, as it is written to the event log.
 
-        The keys are the fields of `Event`, whose names the messages between hosts fix, too.
+        Its keys are the field names of `Event`. Those must not be renamed, because messages between hosts use them,
+        too.
         """
 
         at: Required[float]

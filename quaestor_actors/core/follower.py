@@ -1,13 +1,14 @@
-"""A state machine that keeps a local copy of etcd's keys below a prefix current, and holds a lease.
+"""A state machine that keeps a local copy of etcd's keys below a prefix up to date, and holds a lease.
 
-The keys are listed, and then watched from the next revision. They are listed again when the watch breaks, when the
-store has compacted or lost what the watch needs, and when the lease may have ended.
+It lists the keys once, and then watches them from the next revision. It lists them again if the watch breaks, if etcd
+has compacted or lost the revisions that the watch needs, or if the lease may have ended.
 
-Some versions of etcd lose changes of a watch without an error (https://github.com/etcd-io/etcd/issues/18089). So from
-time to time a *check* reads the keys beside the watch. If the watch does not deliver a difference, they are listed.
+Some etcd versions drop changes from a watch without an error (https://github.com/etcd-io/etcd/issues/18089). So a
+periodic *consistency check* reads all keys and compares them with the copy. If they differ and the watch does not
+deliver the missing changes, the keys are listed again.
 
-An owner passes each event to `handle_key_watcher_event`, applies the update to its own copy, and performs what
-`take_due_requests` returns. It sends ClockAdvanced at the `list_deadlines`.
+The caller passes each event to `handle_key_watcher_event`, applies the returned update to its copy, and sends the
+requests from `take_due_requests` to etcd. It passes a `ClockAdvanced` event at each time that `list_deadlines` returns.
 """
 
 from __future__ import annotations
@@ -37,16 +38,16 @@ from quaestor_actors.core.table import PersistentMap
 
 MIN_ETCD_RETRY_DELAY_S = 0.05
 MAX_ETCD_RETRY_DELAY_S = 0.5
-"""The longest delay before a failed request to etcd is retried.
+"""The longest delay in seconds before a failed request to etcd is retried.
 
-The delay is a fifth of the time for which the store has been away, and at least `MIN_ETCD_RETRY_DELAY_S`. The first
-delay is short, because the next request goes to another endpoint.
+The delay is a fifth of the outage's duration so far, between `MIN_ETCD_RETRY_DELAY_S` and this value. So the first
+retry comes quickly, which helps because it goes to another etcd endpoint.
 """
 
 RETRY_DELAY_AFTER_REFUSAL_S = 5.0
 """The seconds before a request is retried after etcd has refused it, as for a wrong password.
 
-Checking a password takes etcd a tenth of a second.
+The delay is long, because each password check costs etcd a tenth of a second.
 """
 
 MIN_CONSISTENCY_CHECK_INTERVAL_S = 60.0
@@ -58,9 +59,9 @@ The interval stays between `MIN_CONSISTENCY_CHECK_INTERVAL_S` and `MAX_CONSISTEN
 """
 
 MAX_WATCH_LAG_S = 3.0
-"""The seconds that a watch may take to deliver a change that a consistency check has found.
+"""The seconds to wait for the etcd watch to deliver a change that is missing from the local keys.
 
-After that, the silent watch counts as having lost the change.
+After that, the change counts as lost, and all keys are listed again.
 """
 
 ETCD_LOST_DATA_REASON = "etcd has lost data"
@@ -109,10 +110,10 @@ class LeaseLoss(Enum):
 
     CERTAIN = auto()
     POSSIBLE = auto()
-    """The lease may have ended, because etcd has confirmed its renewal too late.
+    """The lease may have expired, because the confirmation of its renewal arrived too late.
 
-    etcd also confirms a lease that ends at that moment, and its keys with it
-    (https://github.com/etcd-io/etcd/issues/14758).
+    The confirmation proves nothing then: etcd may confirm a renewal at the very moment at which it deletes the lease
+    and its keys (https://github.com/etcd-io/etcd/issues/14758).
     """
 
 
@@ -149,7 +150,10 @@ class ConsistencyCheck:
 
     requested_at: float
     revision: int
-    """The local revision when the check was requested, or etcd's revision once it has answered."""
+    """The etcd revision that the local copy must reach for this check to be decided.
+
+    Until etcd has answered, this is the copy's own revision at the start of the check.
+    """
     keys_delivered_by_watch: PersistentMap[str, bool] = field(default_factory=PersistentMap)
     """The keys whose changes the watch has delivered while the check was waiting for etcd's answer."""
     undelivered_keys: frozenset[str] = frozenset()
@@ -158,9 +162,9 @@ class ConsistencyCheck:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyWatcherState:
-    """The state of a watch on etcd's keys below a prefix, and of the lease that goes with it.
+    """The state of a watch on etcd's keys below a prefix, and of the caller's etcd lease.
 
-    Times are seconds of the owner's clock.
+    All times are in seconds, on the clock from which the caller passes `now`.
     """
 
     lease: GrantedLease | None = None
@@ -175,25 +179,27 @@ class KeyWatcherState:
     should_resume_broken_watch: bool = False
     """Whether a broken watch resumes at its last revision, instead of listing all keys again.
 
-    A consistency check follows. This is for owners that forward each change.
+    Callers that pass on every single change set this, because a new listing shows only the final values. A consistency
+    check follows the resumed watch.
     """
     revision: int = 0
     """The etcd revision up to which the local copy of the keys is complete."""
     relist_reason: str = "the keys have not been listed yet"
-    """The reason why all keys must be listed again, or an empty string if the local copy is current.
+    """The reason why all keys must be fetched from etcd again, such as `etcd has lost data`.
 
-    A current copy may still lack changes that the watch has yet to deliver.
+    It is empty while the watch suffices to keep the local copy up to date, though recent changes may still be on their
+    way.
     """
     phase: KeyWatcherPhase = KeyWatcherPhase.NONE
     request_number: int = 0
     """The sequence number of the current list or watch request, used to drop answers to older ones."""
     next_list_or_watch_at: float | None = None
-    """The earliest time of the next list or watch request, or None for as soon as the owner allows it."""
+    """The earliest time at which etcd may be asked to list or watch again, or None for no delay."""
 
     hashes_by_key: PersistentMap[str, int] | None = None
-    """The hash of each key's revision and value, for consistency checks.
+    """The hash of each etcd key's revision and value, which consistency checks compare with etcd's.
 
-    It is None if the keys were never listed, and then they are not checked.
+    It is None until the keys have been listed once; no consistency check runs before that.
     """
     was_watch_interrupted: bool = False
     """Whether the watch has been interrupted since the keys were last listed or verified by a check."""
@@ -201,9 +207,10 @@ class KeyWatcherState:
     """The etcd revision at which a consistency check last found no difference, or 0 if there is none."""
     pending_consistency_check: ConsistencyCheck | None = None
     next_consistency_check_at: float = 0.0
-    """The time at which the next consistency check of the keys is due.
+    """The time of the next step in checking the local copy of the keys against etcd.
 
-    While a check waits for undelivered keys, it is the time at which their changes count as lost.
+    Normally the next check starts then. If a running check has found differences, it stops waiting then for the watch
+    to deliver them.
     """
 
     outage: StoreOutage | None = None
@@ -229,9 +236,9 @@ class KeyWatcherState:
 
 
 def compute_lease_margin_s(ttl_s: float) -> float:
-    """Return the safety margin before a lease's expiry, in which its holder no longer relies on it.
+    """Return how many seconds before its expiry a lease must already be treated as lost.
 
-    It covers a clock that is wrong by a hundredth, and the time that the stop takes.
+    The margin allows for a local clock that is 1% off, and for the time that the lease's holder needs to stop.
     """
     return max(0.5, ttl_s / 10)
 
@@ -242,9 +249,9 @@ def compute_lease_margin_s(ttl_s: float) -> float:
 def handle_key_watcher_event(
     state: KeyWatcherState, event: KeyWatcherEvent, now: float, rules: LeaseSettings | None = None
 ) -> tuple[KeyWatcherState, KeyWatcherUpdate]:
-    """Apply an event, and return the new state and the update for the caller's copy of the keys.
+    """Apply an etcd answer or a clock tick, and return the new state and the update for the local keys.
 
-    Without `rules`, there is no lease.
+    `rules` holds the lease's settings. If it is None, the caller holds no lease, and lease events are ignored.
     """
     match event:
         case ClockAdvanced():
@@ -322,7 +329,10 @@ def _handle_lease_event(
 
 
 def lose_lease(state: KeyWatcherState, lease: int, now: float) -> tuple[KeyWatcherState, KeyWatcherUpdate]:
-    """Handle etcd's answer that a lease has ended, and return the new state and the caller's update."""
+    """Forget a lease that etcd reports as ended, and schedule a new listing of all keys.
+
+    Return the new state, and `LeaseLoss.CERTAIN` for the caller. Nothing changes if `lease` is not the current lease.
+    """
     if state.lease is None or state.lease.number != lease:
         return state, None
     state = replace(
@@ -389,9 +399,10 @@ def _apply_consistency_check_result(
 
 
 def _finish_check_or_await_keys(state: KeyWatcherState, check: ConsistencyCheck, now: float) -> KeyWatcherState:
-    """Finish an answered consistency check, or keep it pending until the watch delivers its keys.
+    """Decide what follows after a consistency check has compared the local keys with etcd.
 
-    It is over when no key is missing, or when one can no longer be delivered.
+    If no key differs, schedule the next check. Otherwise wait for the watch to deliver the missing changes. If the
+    watch has already passed their revision, they are lost, so list all keys again.
     """
     if not check.undelivered_keys:
         interval_s = min(
@@ -494,9 +505,9 @@ def take_due_requests(
 
 
 def list_deadlines(state: KeyWatcherState, rules: LeaseSettings | None = None) -> list[float]:
-    """Return the times at which the state machine needs a `ClockAdvanced` event.
+    """Return the times at which the key watcher needs a `ClockAdvanced` event, as for a lease renewal.
 
-    Call this after `take_due_requests`, with the same rules.
+    Call this after `take_due_requests`, with the same lease settings in `rules`.
     """
     times = [] if state.next_list_or_watch_at is None else [state.next_list_or_watch_at]
     if rules is not None and state.pending_lease_request is None:
@@ -516,9 +527,9 @@ def _can_start_consistency_check(state: KeyWatcherState) -> bool:
 
 
 def with_outage(state: KeyWatcherState, reason: str, now: float) -> KeyWatcherState:
-    """Return the state with an etcd outage recorded after a failed request.
+    """Return the state with etcd marked as unavailable, because a request has failed.
 
-    The request may also be a write of the owner.
+    Callers also use this when one of their own writes to etcd fails.
     """
     return replace(state, outage=StoreOutage(since=now if state.outage is None else state.outage.since, reason=reason))
 
@@ -526,7 +537,7 @@ def with_outage(state: KeyWatcherState, reason: str, now: float) -> KeyWatcherSt
 def clear_resolved_outage(state: KeyWatcherState) -> KeyWatcherState:
     """Return the state with the etcd outage cleared, if the lease and the watch work again.
 
-    Call this while the owner's writes succeed.
+    The state does not track writes, so call this only while the caller's own writes to etcd succeed.
     """
     is_over = state.outage is not None and state.is_lease_healthy and state.is_watch_verified
     return replace(state, outage=None) if is_over else state

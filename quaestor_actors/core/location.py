@@ -1,4 +1,4 @@
-"""The locations of services, as the registry holds them and the balancer assigns them."""
+"""Defines a service's location and its registry entry, and formats and parses `host:port` addresses."""
 
 from __future__ import annotations
 
@@ -38,9 +38,9 @@ class Location:
     """One service at one address. Two locations are the same if all fields are equal."""
 
     scope: str = ""
-    """The namespace of the service's name in the registry, which must match exactly.
+    """The optional namespace of the service's name. A client finds the service only with the same scope.
 
-    Clusters of the original project have an empty scope.
+    Clusters of the .NET Quaestor, which this project derives from, always use the empty scope.
     """
     service_name: str
     host_name: str
@@ -73,10 +73,10 @@ class ClientTls:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Registration:
-    """A registry entry with a service's location and the incarnation of the process that serves it.
+    """A registry entry: a service's location, and the incarnation of the process that serves it.
 
-    The replacement of a dead process offers the same location under a new incarnation. A client with a connection to
-    the old process must then drop it, and not wait for the backoff of its reconnects.
+    A restarted member has the same location but a new incarnation. That tells clients to drop their connection to the
+    dead process at once, instead of waiting for their reconnect backoff.
     """
 
     location: Location
@@ -87,7 +87,7 @@ class Registration:
     is_static: bool = False
     """Whether the location stays registered even while it does not serve."""
     is_local: bool = False
-    """Whether only this machine can reach the location. It is then not written into a shared store."""
+    """Whether only this machine can reach the location. Such a location is not published in etcd."""
 
     def __hash__(self) -> int:
         return hash(self.location)

@@ -1,4 +1,4 @@
-"""The name of a member, such as `Worker/2`. Messages, files and keys hold it as text."""
+"""Builds and parses member names such as `Worker/2`, which messages, files and etcd hold as text."""
 
 from __future__ import annotations
 

@@ -7,17 +7,18 @@ from dataclasses import dataclass
 from quaestor_actors.core.wire_message import WireMessage
 
 MAX_REPLACED_ADDRESSES_PER_QUERY = 16
-"""The maximum number of addresses of old processes that one `SuccessorOfferQuery` lists.
+"""The most addresses of old processes that one `SuccessorOfferQuery` sends to a balancer.
 
-They stand for all members of their agent.
+If an agent has more members, this sample represents all of them.
 """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SuccessorOfferQuery(WireMessage):
-    """Asks a balancer whether it offers a new process to all clients that get the ones it replaces.
+    """A query to a balancer: do all clients that can get the old processes now get the new one, too?
 
-    The answer is an *objection*: a text that says where they do not, or an empty one.
+    The balancer answers with an empty text for yes, or with a text that says where the new process is not offered (an
+    *objection*).
     """
 
     service: str
@@ -31,7 +32,7 @@ ServiceAddress = tuple[str, str]
 """A pair of a service's name and the `host:port` of one of its locations."""
 
 DEPARTED_MEMBERS_PSEUDO_ADDRESS = ""
-"""The pseudo-address under which the recent calls of members that have left a service are counted."""
+"""The dummy address under which balancers count recent calls to members that have left a service."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,7 +52,7 @@ class LocationCallCounts(WireMessage):
     total: tuple[int, int] = (0, 0)
     """The number of finished calls to the location, and how many of them have failed."""
     ejected_for: tuple[int, int] | None = None
-    """The numbers of finished and failed calls that got the location ejected, or None if it is not."""
+    """The finished and failed calls that caused the location's ejection, or None if it is not ejected."""
     is_from_server: bool = False
     """Whether the counts come from the server, so that all balancers see the same calls.
 

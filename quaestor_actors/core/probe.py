@@ -44,9 +44,9 @@ class ProbeSpec:
     timeout_s: float | None = None
     """The seconds that one health check may take, or None for the cluster's `response_timeout_s`."""
     failure_threshold: int = 1
-    """The number of failed health checks in a row that make a member unhealthy.
+    """The number of failed health checks in a row after which a member counts as unhealthy.
 
-    Clients no longer discover the member after the first failure.
+    Whatever this number is, the member is hidden from clients as soon as one check fails.
     """
     busy_s: float = 600.0
     """The seconds for which a busy member may leave `grpc` checks unanswered before it is unhealthy."""

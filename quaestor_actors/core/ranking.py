@@ -1,4 +1,4 @@
-"""The classes for writing your own ranking; see docs/ranking.md."""
+"""Exports the classes for plugins that decide which location the balancer prefers (docs/ranking.md)."""
 
 from __future__ import annotations
 

@@ -50,7 +50,7 @@ class Intensity:
     period_s: float
 
     def recent(self, restarts: tuple[float, ...], now: float) -> tuple[float, ...]:
-        """Return the times of the restarts that are within the period."""
+        """Return those of the restart times `restarts` that lie in the last `period_s` seconds before `now`."""
         return tuple(at for at in restarts if at > now - self.period_s)
 
 
@@ -93,20 +93,22 @@ def derive_random_for_name(draw: float, name: str) -> float:
 
 
 MAX_LEASE_TAKEOVER_GAP_S = 10.0
-"""The longest time between two takeovers of an etcd lease that still counts towards a crash loop.
+"""The longest time between two restarts of an etcd lease's holder that counts as a crash loop.
 
-It exceeds every delay before a restart. A process that has lived this long, or as long as a lease, has worked.
+It is longer than any restart delay. A process that has run for this long, or for the lease's time to live, counts as
+having worked.
 """
 MIN_TAKEOVERS_FOR_CRASH_LOOP = 5
 
 
 @dataclass(frozen=True, slots=True)
 class Takeovers:
-    """Counts processes that took over the same etcd lease in quick succession, to detect a crash loop.
+    """Counts quick restarts of a process that inherits its predecessor's etcd lease, to detect crash loops.
 
-    Times are seconds.
+    Each new process renews the lease before it knows which of the lease's keys are outdated. If every process crashed
+    at that point, those keys would stay in etcd for ever.
 
-    Each renews the lease before it knows which keys are outdated. If all crash, those keys would stay for ever.
+    Times are in seconds.
     """
 
     count: int = 0
@@ -115,18 +117,18 @@ class Takeovers:
 
     @property
     def duration_s(self) -> float:
-        """The seconds from the first to the last takeover of the lease in this series."""
+        """The seconds from the first to the last of the counted restarts of the lease's holder."""
         return self.last_at - self.first_at
 
     def with_takeover(self, now: float, ttl_s: float) -> Takeovers:
-        """Return the series with another takeover of the lease counted at `now`.
+        """Return a copy that also counts a restart at `now`, in which a new process took over the lease.
 
-        After a longer gap, or a reboot, a new series begins.
+        Counting starts again if the previous restart was too long ago, or before a reboot.
         """
         if self.count and 0 <= now - self.last_at <= min(ttl_s, MAX_LEASE_TAKEOVER_GAP_S):
             return Takeovers(self.count + 1, self.first_at, now)
         return Takeovers(1, now, now)
 
     def is_crash_loop(self, ttl_s: float) -> bool:
-        """Return whether a series of short-lived processes has kept the lease alive for longer than its TTL."""
+        """Return whether crashing processes have kept renewing one etcd lease for longer than `ttl_s`."""
         return self.count >= MIN_TAKEOVERS_FOR_CRASH_LOOP and self.duration_s > ttl_s

@@ -1,9 +1,10 @@
-"""The offset added to etcd's revisions, so that fencing tokens keep growing after a restore.
+"""Adds an offset to etcd's revisions, so that fencing tokens keep growing after etcd is restored.
 
-It is added before a user sees a revision, as a token or as the revision of a state.
+Users see revisions as fencing tokens and as the revision of a state. A restored etcd counts from 1 again, and its API
+cannot set the revision.
 
-A new etcd counts from 1, and its API cannot set the revision. So a restore writes an offset into a key beside the keys
-that a peers daemon or a coordinator follows. Without a restore there is no such key, and the offset is 0.
+So a restore stores an offset in etcd, next to the keys that a peers daemon or a coordinator watches. The offset is
+added to each revision before a user sees it. Without a restore, it is 0.
 """
 
 from __future__ import annotations
@@ -37,9 +38,9 @@ def to_etcd_revision(number: int, offset: int) -> int:
 def choose_revision_offset(now: float, highest: int) -> int:
     """Choose the revision offset for a restored etcd, above all revisions that users have seen.
 
-    It is the time in microseconds, unless a number is known to be higher.
+    The offset is the current time in microseconds, or `highest` if that is greater.
 
-    The numbers that were handed out between a backup and the loss are unknown. But no etcd makes a million changes a
+    The revisions that users saw after the backup was made are unknown. But no etcd makes a million changes a
     second, so they are below the current time, whether they have counted from 1 or from an earlier restore.
 
     Args:

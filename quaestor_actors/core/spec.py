@@ -31,7 +31,7 @@ KEY_VALUE_STORE = "KeyValueStore"
 """The agent type of etcd."""
 
 WORKER = "Worker"
-"""The agent type of a service to balance in the load balancer's own configuration file."""
+"""The agent name under which the balancer's own configuration file lists a service to balance."""
 
 UNLIMITED = -1
 """The value of a resource limit (`rlimits`) that means no limit.
@@ -49,7 +49,7 @@ ADMIN_PORT = 7071
 """The default port on which a host's actors accept messages from other hosts."""
 
 BALANCER_SERVICE = "ServiceDiscoveryGrpc"
-"""The service name under which the balancer answers gRPC health checks, besides the empty name."""
+"""The gRPC service name of the balancer. It answers health checks for this name and for `""`."""
 
 # Users import these from here.
 COOKIE_VARIABLE = environment.COOKIE_VARIABLE
@@ -148,7 +148,7 @@ class RestartSpec:
     auto_shutdown: AutoShutdown = AutoShutdown.NEVER
     """The rule for shutting the agent down cleanly when any or all of its members have finished.
 
-    Every member is significant.
+    All members count for this rule; there is no `significant` setting for single members.
     """
 
 
@@ -174,7 +174,7 @@ class RecyclingSpec:
     interval_s: float = 0.0
     """The age in seconds at which an idle member is replaced, or 0 for never.
 
-    The age varies by a tenth.
+    The actual age varies from this value by up to 10%.
     """
     memory_bytes: int = 0
     """The resident memory in bytes above which an idle member is replaced, or 0 for no limit."""
@@ -183,7 +183,8 @@ class RecyclingSpec:
     max_surge: int | None = None
     """The number of members whose new process may start beside the old one during a replacement.
 
-    With 0, the old process ends first. With None, `core.agent.rules` decides.
+    With 0, the old process stops before the new one starts. None means that the user has not set it, and
+    `core.agent.rules` chooses the value.
     """
     settle_s: float = 5.0
     """The seconds that the first member with a changed specification must serve before the others follow."""
@@ -248,9 +249,10 @@ class Floating:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentSpec:
-    """The specification of an agent: its program, its number of members, and how they are supervised.
+    """The settings of an agent: its program, its number of members, and how they are supervised.
 
-    `core.keys.agent` declares which key fills a field, and whether a change of it replaces the members.
+    The module `core.keys.agent` declares the configuration key for each field, and whether changing that key restarts
+    the members.
     """
 
     agent_type: str
@@ -279,14 +281,14 @@ class AgentSpec:
     With None, each of the agent's hosts runs all members.
     """
     numbers: tuple[int, ...] | None = None
-    """The numbers of the members that run on this host, or None for all of them.
+    """The numbers of the members that run on this host, such as 2 for `Worker/2`, or None for all.
 
-    A floating agent begins with none, and gets them later.
+    For a floating agent the tuple is empty at first, until members are placed on this host.
     """
     tokens: tuple[int, ...] = ()
-    """The fencing token of each floating member on this host, in the order of `numbers`.
+    """The fencing token of each floating member on this host, in the same order as `numbers`.
 
-    Each token is greater than the one of the member's previous host.
+    When a member moves, it gets a greater token than it had on its previous host.
     """
     ports: tuple[int, ...] = ()
     """The port of each member, or an empty tuple if every start takes a free port."""
@@ -330,21 +332,20 @@ class AgentSpec:
     exclude_from_registry: bool = False
     shutdown_action: ShutdownAction = ShutdownAction.NONE
     release: str | None = None
-    """The release directory that the symbolic link to the configuration and its programs points to.
+    """The directory of the deployed version from which the agent runs, or None if there is none.
 
-    It is None if there is no such link.
+    It is the target of the symbolic link through which the configuration and its programs are reached.
     """
     places: tuple[str, ...] = field(default=(), compare=False)
-    """The paths at which the executable may appear later, if it was missing at load time.
+    """The paths at which to search for the program later, because it was missing at load time.
 
-    The best path comes first.
+    They are in order of preference.
     """
     links: tuple[tuple[str, str], ...] = field(default=(), compare=False)
-    """The symbolic links in the path of the configuration directory, each with its target.
+    """The symbolic links in the path of the configuration directory, as pairs of link and target.
 
-    The last link comes first. They are set together with `release`.
-
-    Each has the target that it had when the configuration was read.
+    The last link of the path comes first. The targets are those from when the configuration was read. The tuple is
+    empty if `release` is None.
     """
     secrets: tuple[tuple[str, str], ...] = field(default=(), repr=False)
     """The environment variables from `envFile`, which are treated as secrets.
@@ -352,7 +353,7 @@ class AgentSpec:
     They reach the members unchanged, and nothing shows their values.
     """
     missing_env_file: str | None = None
-    """The path of an `envFile` that was missing at load time, which keeps all members from starting."""
+    """The path of an `envFile` that was missing at load time, or None. If it is set, no member starts."""
     job: JobSpec | None = None
     """The schedule if the agent is a job, or None if it is a service whose members run all the time.
 
@@ -363,9 +364,9 @@ class AgentSpec:
     cpu_limit: float | None = None
     """The number of CPUs that each member and its children may use, such as 0.5, or None for no limit."""
     limit_places: tuple[tuple[str, str], ...] = field(default=(), compare=False)
-    """The names of the memory and CPU limit keys that are set, each with its position in the file.
+    """The memory and CPU limit keys that the agent sets, each with its position in the configuration.
 
-    Only a launcher knows whether the limits work.
+    The positions are kept for later, because only the launcher knows whether this machine can enforce the limits.
     """
     never_run_twice: bool = False
     """Whether a member's process must end before its next one starts, because both would use the same data."""
@@ -375,14 +376,14 @@ class AgentSpec:
     A job has its limit in `job`.
     """
     step_digest: str = field(default="", compare=False)
-    """The hash by which hosts recognise the same run of a floating one-off step.
+    """A hash of the command of a floating one-off step, such as a migration; empty for other agents.
 
-    It is equal on all hosts that share the run, and empty for other agents.
+    Hosts that compute the same hash share one run of the step.
     """
     is_program_found: bool = field(default=False, compare=False)
-    """Whether the etcd executable is searched for at each start, because the user has named none.
+    """Whether the etcd program is searched for at each start, because `executablePath` is not set.
 
-    The one that is found need not be `executable`.
+    The search may then find another path than the one in `executable`.
     """
 
     @property
@@ -408,9 +409,9 @@ class AgentSpec:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ActorSpec:
-    """The specification of a user's actor class, which runs in the supervision tree of its hosts.
+    """The settings of an actor that the user has written: its class, hosts and restart rules.
 
-    `core.tree.user_actor_hosts` decides which hosts these are.
+    The actor runs in the supervision tree of each host that `core.tree.user_actor_hosts` selects.
     """
 
     name: str
@@ -436,14 +437,14 @@ class ActorSpec:
     essential: bool = False
     """Whether the cluster exits on this host, with code 1, if the actor is given up."""
     release: str | None = None
-    """The release directory that the symbolic link to the configuration and its programs points to.
+    """The directory of the deployed version from which the actor runs, or None if there is none.
 
-    It is None if there is no such link.
+    It is the target of the symbolic link through which the configuration and its programs are reached.
     """
 
     @property
     def made_of(self) -> tuple[Any, ...]:
-        """The actor's class, directory, release and settings, a change of which replaces the actor."""
+        """The actor's class, directory, deployed version and settings. If one changes, the actor is replaced."""
         return self.class_name, self.folder, self.release, self.settings
 
 
@@ -481,9 +482,9 @@ class ServiceSpec:
     slow_start_s: float = 0.0
     """The seconds over which a new member's share of the calls grows to that of the others."""
     request_capacity: int | None = None
-    """The request capacity that is assumed for a member that reports none.
+    """The request capacity to assume for a member that does not report its own, or None.
 
-    With it, `DiscoverTopServices` offers such members.
+    If it is set, the balancer's method `DiscoverTopServices` also returns such members.
     """
     xds_retries: int = 4
     """The maximum number of times that an xDS client repeats a call. gRPC allows no more than 4."""
@@ -493,7 +494,7 @@ class ServiceSpec:
 class BalancerSpec:
     """The settings of the load balancer, such as where it listens and how it ranks locations.
 
-    It is a look-aside balancer.
+    The balancer only tells clients which location to call, and forwards no calls itself.
     """
 
     host_name: str = "localhost"
@@ -501,7 +502,7 @@ class BalancerSpec:
     frontends: int = 1
     """The number of balancer processes that share the port.
 
-    Each answers by itself, and tells the others its hand-outs.
+    Each process answers clients by itself, and tells the other processes which locations it has given out.
     """
     certificate: str | None = None
     private_key_file: str | None = None
@@ -516,9 +517,9 @@ class BalancerSpec:
     recently_used_timeout_s: float = 5.0
     """The seconds for which a location ranks behind the others after it was handed out to a client."""
     ranking: str = "least_loaded"
-    """The name of the algorithm that ranks locations, such as `least_loaded`.
+    """The name of the algorithm by which the balancer chooses the best location.
 
-    It may also be `original`, an entry point's name, or `package.module:Class`.
+    `least_loaded` and `original` are built in. A plugin is named by its entry point, or as `package.module:Class`.
     """
     load_report_max_age_s: float = 60.0
     """The age in seconds beyond which a location's last load report is ignored.
@@ -528,9 +529,10 @@ class BalancerSpec:
     xds: XdsSpec | None = None
     dns: DnsSpec | None = None
     agents: tuple[AgentSpec, ...] = ()
-    """The external services and etcds that the balancer's own file lists as agents.
+    """The agents in the balancer's own configuration file, which the balancer does not start.
 
-    The `Worker`s are the registry if there is no other. A `KeyValueStore` is etcd.
+    A `KeyValueStore` agent gives the address of an etcd with the registry. `Worker` agents list fixed locations, which
+    are used if there is no other registry.
     """
     services: tuple[ServiceSpec, ...] = ()
     """The balancing settings of the services that do not use the defaults."""
@@ -650,7 +652,7 @@ class HostSpec:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterSpec:
-    """The specification of a cluster as one host sees it, with everything that its launcher runs."""
+    """The settings of a whole cluster, with the agents and services that this host's launcher runs."""
 
     name: str
     hosts: tuple[HostSpec, ...] = ()
@@ -660,14 +662,15 @@ class ClusterSpec:
     allowed_networks: tuple[str, ...] = ()
     """The networks that may connect to the ports of actors, besides the hosts themselves, e.g. `10.0.0.0/24`."""
     cookie_file: str | None = None
-    """The absolute path of the cookie file. All hosts have the same cookie.
+    """The absolute path of the file with the cookie, the secret that all hosts of the cluster share.
 
-    A cookie in the environment comes first; without either, a single machine makes its own.
+    A cookie in the environment takes precedence over the file. With neither, a cluster on a single machine generates
+    its own cookie.
     """
     heartbeat_interval_s: float = 30.0
-    """The seconds between two regular health checks of a member.
+    """The seconds between two periodic health checks of a member.
 
-    The checks back up the changes that services report themselves.
+    Services also report changes of their health by themselves, so the periodic checks are only a safety net.
     """
     response_timeout_s: float = 5.0
     """The seconds that one health check may take."""
@@ -678,7 +681,10 @@ class ClusterSpec:
     strategy: Strategy = Strategy.ONE_FOR_ONE
     """The restart strategy that says which other agents restart together with one that gave up."""
     intensity: Intensity = field(default_factory=lambda: Intensity(limit=0, period_s=60.0))
-    """The limit on how often agents that gave up are restarted, beyond which they stay failed."""
+    """How often within a period the cluster restarts agents that have exceeded their own restart limit.
+
+    Beyond this limit, such agents stay failed.
+    """
     auto_shutdown: AutoShutdown = AutoShutdown.NEVER
     """The rule for shutting the cluster down cleanly when its `significant` agents have finished.
 
@@ -692,11 +698,14 @@ class ClusterSpec:
     balancer: BalancerSpec | None = None
     """The settings of the built-in balancer, or None if this cluster has none."""
     static_agents: tuple[AgentSpec, ...] = field(default=())
-    """The services that run outside the cluster, and are registered for as long as no etcd answers."""
-    stores: tuple[StoreSpec, ...] = ()
-    """The etcd clusters to try for the registry, or an empty tuple to keep the registry in memory.
+    """The external services at fixed addresses, which the cluster does not start.
 
-    The first one that answers holds the registry.
+    They are in the registry for as long as no etcd answers.
+    """
+    stores: tuple[StoreSpec, ...] = ()
+    """The connection settings of each etcd that may hold the registry; the first to answer is used.
+
+    If the tuple is empty, the registry is kept in memory.
     """
     metrics: MetricsSpec | None = None
     """The settings of the metrics endpoint, or None if the cluster serves no metrics."""
@@ -706,15 +715,15 @@ class ClusterSpec:
     It is empty if the specification comes from no file.
     """
     scaled: tuple[tuple[str, int], ...] = field(default=(), compare=False)
-    """The agents that an operator has scaled by hand, each with the process count in the files."""
+    """The agents that an operator has scaled by hand, each with its originally configured process count."""
     lacks: tuple[str, ...] = field(default=(), compare=False)
-    """A message for each program, directory or user that was missing on this machine at load time."""
+    """The error messages about programs, directories and users that this machine lacked at load time."""
     apply_changes: ApplyChanges = ApplyChanges.AUTOMATIC
     failed_change: FailedChange = FailedChange.ROLL_BACK
     origin: Configuration | None = field(default=None, compare=False, repr=False)
-    """The configuration files from which this specification was loaded.
+    """The snapshot of the configuration files from which these settings were loaded.
 
-    It is None if the specification comes from no file, or if the history does not need the files.
+    It is None if the settings were not loaded from files, or if the history of configurations does not need the files.
     """
     api: ApiSpec | None = None
     """The settings of the HTTP API, or None if the cluster has none."""
@@ -725,7 +734,7 @@ class ClusterSpec:
     def one_off_steps(self) -> frozenset[str]:
         """The names of the agents that others depend on with `completed`, such as migrations.
 
-        A floating one counts if an agent on any host waits for it.
+        A floating agent is included even if the agent that waits for it runs on another host.
         """
         floating = {agent.agent_type for agent in self.agents if agent.step_digest}
         awaited = (each for agent in self.agents for each in agent.depends_on)

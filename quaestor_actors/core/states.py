@@ -1,8 +1,8 @@
-"""The enumerations of the states that appear in status views, events and plans.
+"""Defines the enumerations of the states that appear in status views, events and plans.
 
-Messages between hosts carry their values, as text.
+Messages between hosts contain the states as strings.
 
-Every command loads this module, so it imports nothing of the package.
+This module imports nothing from the package, because every CLI command loads it.
 """
 
 from __future__ import annotations
@@ -69,9 +69,9 @@ class StoreConnectionState(StrEnum):
     """The state of the registry's connection to etcd, as it is shown to users."""
 
     CONNECTING = "connecting"
-    """etcd has not answered yet, so the registry's subscribers have no locations."""
+    """The first connection to etcd is still being made, so no locations are known yet."""
     FALLBACK = "fallback"
-    """etcd has never answered, so the registry's subscribers get only the locations known without it."""
+    """etcd has never answered, so the registry falls back to the locations that it knows without etcd."""
     FOLLOWING = "following"
     DEGRADED = "degraded"
     """The connection to etcd is lost, so the registry's subscribers keep their last known locations."""
@@ -113,9 +113,9 @@ class DisplayState(StrEnum):
 
 
 class JobDisplayState(StrEnum):
-    """The states that the CLI shows for a job, instead of a service's `serving` and `stopped`.
+    """The states that the CLI shows for a scheduled job: running, idle or paused.
 
-    A job neither serves nor is stopped between its runs.
+    The usual states `serving` and `stopped` would mislead for a job that waits for its next run.
     """
 
     RUNNING = "running"

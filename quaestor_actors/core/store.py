@@ -79,10 +79,10 @@ class Deleted:
 class WatchBatch:
     """A batch of key changes that a watch delivers, in the order of their revisions.
 
-    The changes of one transaction are always in one batch.
+    The changes of one transaction are always in the same batch.
 
-    The first batch of a watch is empty. It confirms the watch, and has the store's current revision. If the watch was
-    to begin more than one revision later than that, the store has lost data.
+    The first batch of a watch has no changes: it confirms the watch, and gives the store's current revision. If the
+    watch's `from_revision` exceeds that revision by more than 1, the store has lost data.
     """
 
     revision: int
@@ -211,7 +211,7 @@ class Store(Protocol):
     async def keep_alive(self, lease: int) -> float:
         """Renew a lease for its full time to live, and return that time in seconds.
 
-        The answer, yes or no, must be that of the whole store, not of one server that the others have left behind.
+        Success or failure must hold for the whole store, not just for one server that is out of date.
 
         Raises:
             LeaseNotFoundError: the lease has ended.

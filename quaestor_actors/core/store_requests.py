@@ -1,7 +1,7 @@
-"""The requests that state machines send to etcd, and the events that carry its answers.
+"""Defines the requests that state machines send to etcd, and the events that carry etcd's answers.
 
-`core.follower` decides those about the lease, the list and the watch, and its owners decide the writes.
-`adapters.etcd.store_thread` performs them.
+`core.follower` creates the requests to hold a lease and to list and watch keys. The state machines that use it create
+the writes. `adapters.etcd.store_thread` sends all requests to etcd.
 """
 
 from __future__ import annotations
@@ -98,7 +98,7 @@ class KeyWriteSucceeded:
     revision: int
     """The etcd revision at which the keys were put, or 0 if there were none to put."""
     removed_keys: tuple[str, ...]
-    """The keys that were to be deleted, and are no longer attached to one of this process's leases."""
+    """The keys whose deletion was requested. Each is now gone, or has a lease of another process."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -116,7 +116,7 @@ class KeyWriteFailed:
 class TransactionFinished:
     """The event that etcd has answered a transaction, whether or not its conditions held.
 
-    The watch delivers the current content.
+    The event contains no keys or values; those arrive through the watch.
     """
 
     number: int
@@ -188,11 +188,9 @@ class WatchKeys:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ListKeysForCheck:
-    """A request to list all keys while the watch continues, to detect changes that the watch has lost.
+    """A request to list all keys without ending the watch, to detect changes that the watch has lost.
 
-    The watch is the one with the same request number.
-
-    It is answered by `KeysListedForCheck` or `ListOrWatchFailed`.
+    It carries the request id of that watch, and is answered by `KeysListedForCheck` or `ListOrWatchFailed`.
     """
 
     number: int
@@ -202,7 +200,7 @@ class ListKeysForCheck:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WriteKeys:
-    """A request to delete some keys in etcd, and then to put others under the lease.
+    """A request to delete some keys in etcd, and then to write other keys attached to a given lease.
 
     It is answered by `KeyWriteSucceeded` or `KeyWriteFailed`.
     """
@@ -211,14 +209,15 @@ class WriteKeys:
     puts: tuple[tuple[str, str], ...]
     """The keys and values to write under the lease."""
     removals: tuple[tuple[str, int], ...]
-    """The keys to delete, each with the lease that it must still be attached to."""
+    """Pairs of a key to delete and a lease id. The key is deleted only if it still has that lease."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeStore:
     """A request to run one conditional transaction in etcd.
 
-    It is answered by `TransactionFinished` or `TransactionFailed`; the latter if a put's lease has ended.
+    It is answered by `TransactionFinished`, or by `TransactionFailed` after an error, such as a write under an expired
+    lease.
     """
 
     number: int

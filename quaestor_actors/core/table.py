@@ -12,7 +12,8 @@ V = TypeVar("V")
 _SHARD_COUNT = 64
 """The number of dictionaries (shards) into which a `PersistentMap` is split.
 
-With thousands of entries, copying one shard and their tuple costs far less than one dict.
+A change copies only one shard and the tuple of shards. With thousands of entries, that is far cheaper than copying them
+all.
 """
 
 

@@ -1,8 +1,7 @@
-"""The base of all messages between hosts, which may run different versions.
+"""Defines the base class of messages between hosts, which may run different versions of quaestor.
 
-A message, and each part of it, travels as its class and its fields by name. A receiver of another version ignores
-fields that it does not know, and uses the defaults of missing ones. docs/design.md has the rules that follow from
-this.
+A message and each object in it are sent as a class name and named fields. The receiver ignores fields that it does not
+know, and uses defaults for missing ones. docs/design.md has the rules for changing a message.
 """
 
 from __future__ import annotations
@@ -14,9 +13,9 @@ PROTOCOL_VERSIONS_CAPABILITY = "Quaestor Protocol"
 """The name of the Thespian capability in which a host announces its range of protocol versions."""
 
 OLDEST_PROTOCOL_VERSION, NEWEST_PROTOCOL_VERSION = 1, 3
-"""The oldest and the newest message version that this code understands.
+"""The oldest and the newest version of the protocol between hosts that this code understands.
 
-Every change but a new field with a default increases the newest one.
+Increase the newest version for any change to a message, except for adding a field that has a default.
 """
 
 SUPPORTED_PROTOCOL_VERSIONS = (OLDEST_PROTOCOL_VERSION, NEWEST_PROTOCOL_VERSION)
@@ -37,7 +36,7 @@ class WireMessage:
 def rebuild_message(kind: type[WireMessage], received_fields: dict[str, object]) -> WireMessage:
     """Rebuild a message from another host from its class and fields, ignoring unknown fields.
 
-    Every message version refers to this function by its name on the wire.
+    Pickled messages of all protocol versions contain this function's name, so it must not be renamed.
 
     Args:
         kind: its class.
@@ -51,11 +50,10 @@ def rebuild_message(kind: type[WireMessage], received_fields: dict[str, object])
 
 
 def fill_missing_fields(part: object) -> None:
-    """Fill in the defaults of fields that an older sender did not send, in a received plain dataclass.
+    """Set the missing fields of a dataclass received from an older host to their defaults.
 
-    This is for objects that are not a `WireMessage`, and for their parts.
-
-    Such an object travels as its values alone, so the last fields stay unset if an earlier version has sent it.
+    This is needed for dataclasses that are not a `WireMessage`, including nested ones. They are sent as a list of
+    values without names, so the fields that were added in later versions stay unset.
     """
     if isinstance(part, tuple):
         for each in part:

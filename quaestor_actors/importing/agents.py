@@ -16,9 +16,9 @@ from quaestor_actors.importing.source import SourceFiles, SourceLine
 MAX_IMPORTED_AGENTS: Final = 5000
 
 _MAX_AGENT_NAME_LENGTH: Final = 55
-"""The maximum length of an imported agent's name.
+"""The maximum length of the name that an imported agent gets.
 
-It leaves space for a number within the 60 characters of a name.
+Agent names may have 60 characters. The rest is reserved for a suffix such as `-2`, which makes a name unique.
 """
 
 ConfigValue = str | float | bool | list[str] | dict[str, str]
@@ -143,7 +143,7 @@ class ImportResult:
     warnings: list[TranslationWarning] = field(default_factory=list)
     """The warnings that concern no single agent."""
     behaviour_differences: list[str] = field(default_factory=list)
-    """The descriptions of how quaestor behaves differently from the other tool regardless of settings."""
+    """The sentences that tell the user how quaestor always behaves differently from the imported tool."""
     _used_agent_names: set[str] = field(default_factory=lambda: {LOAD_BALANCER.lower(), KEY_VALUE_STORE.lower()})
 
     def add_warning(self, origin: SourceLine, setting: str, reason: str) -> None:
@@ -190,7 +190,7 @@ class ImportResult:
                     agent.add_warning(entry.origin or agent.origin, name, "quaestor replaces its {Port} and {HostName}")
 
     def resolve_dependencies(self) -> None:
-        """Turn the dependencies of the agents into `dependsOn`."""
+        """Set each agent's `dependsOn` key from its imported dependencies, and warn about those that cannot work."""
         by_program: dict[str, list[ImportedAgent]] = {}
         for agent in self.agents:
             by_program.setdefault(agent.program, []).append(agent)

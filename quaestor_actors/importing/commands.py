@@ -23,7 +23,7 @@ _SHELL_BUILTIN_PATTERN: Final = re.compile(
     r"until|wait|while",
     re.DOTALL,
 )
-"""The pattern for a command's first word if it is a shell built-in, keyword or assignment."""
+"""The pattern of first words that make a command need a shell: built-ins, keywords and `NAME=value`."""
 
 
 def split_command(command: str) -> list[str]:

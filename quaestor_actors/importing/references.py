@@ -1,7 +1,10 @@
-"""Placeholders in imported text for values known only at run time: environment variables and ports.
+"""Creates and replaces the placeholders that stand for environment variables and ports in imported text.
 
-A placeholder stands between two NULs, which no source has, and has no spaces or quotes. So it passes through the
-splitting of commands, and users' own braces never become one.
+These values are known only at run time. A placeholder is enclosed in NUL characters, which no imported file
+
+contains, so a user's own braces are never mistaken for one. It has no spaces or quotes, so it stays intact when a
+
+command is split into words.
 """
 
 from __future__ import annotations

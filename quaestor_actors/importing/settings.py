@@ -18,9 +18,9 @@ from quaestor_actors.importing.source import SourceLine
 T = TypeVar("T")
 
 WarningReasonsBySetting = Mapping[str, str]
-"""The warning text for each untranslatable setting, by a pattern of setting names.
+"""A mapping from the names of settings that cannot be imported to the warning that the user gets for them.
 
-A pattern is a list of names separated by spaces, which may contain `*`.
+A key may list several names, separated by spaces, and a name may contain the wildcard `*`.
 """
 
 LOG_SETTING_IGNORED_REASON: Final = "all output goes to quaestor's own file; `quaestor logs` shows it"
@@ -44,9 +44,11 @@ class SettingNode:
 
 @dataclass(frozen=True, slots=True)
 class _TranslationContext:
-    """The context manager that turns errors in the translation of a setting into warnings or a ConfigError.
+    """A context manager that reports the errors raised while one setting is translated.
 
-    A setting without a counterpart gives a warning. A `ValueError` rejects the input.
+    An `UntranslatableSettingError` becomes a warning, and the import continues. A `ValueError` becomes a `ConfigError`,
+
+    which ends the import.
     """
 
     owner: ImportedAgent | ImportResult
@@ -129,9 +131,9 @@ class SourceSettings:
         return None if node is None or node.value is None else node
 
     def mark_translated(self, *names: str) -> None:
-        """Mark settings as used, so that they get no warning. The names may contain `*`.
+        """Mark the named settings as used, so that they get no warning. The names may contain the wildcard `*`.
 
-        It is for settings that were translated elsewhere, or that hold in quaestor anyway.
+        Call it for settings that other code has translated, or that ask for what quaestor does anyway.
         """
         self._unused_nodes = {
             key: node for key, node in self._unused_nodes.items() if not any(fnmatchcase(key, one) for one in names)

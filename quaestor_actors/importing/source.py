@@ -108,9 +108,11 @@ class SourceFile:
 
 
 def _assign_comment_lines(lines: list[str], code: list[str]) -> dict[int, int]:
-    """Map each line number to the code line that its comment describes, usually the next one.
+    """Return, for each line number, the number of the code line that a comment on that line describes.
 
-    Comments that end a paragraph with code, or the file, belong to the last line with code.
+    That is usually the next code line. Comments that follow code and end at a blank line, or at the end of the file,
+
+    belong to the previous code line.
     """
     owners: dict[int, int] = {}
     waiting: list[int] = []
@@ -165,6 +167,6 @@ class SourceFiles:
 def make_absolute(path: Path) -> Path:
     """Make a path absolute without resolving symbolic links.
 
-    A link such as `current` then follows the next release.
+    A path through a link such as `current` thus stays valid when the link is switched to a new version of a program.
     """
     return Path(paths.make_absolute(path))

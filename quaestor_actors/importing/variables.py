@@ -1,4 +1,4 @@
-"""Handles environment variables in compose files: `${NAME:-default}`, variable lists and dotenv files."""
+"""Imports environment variables from compose and dotenv files, and translates `${NAME:-default}` references."""
 
 from __future__ import annotations
 
@@ -67,9 +67,11 @@ def interpolate_variables(text: str, dotenv_values: Mapping[str, str], *, only_b
 def consume_environment_variables(
     settings: SourceSettings, name: str, dotenv_values: Mapping[str, str]
 ) -> dict[str, ImportedValue]:
-    """Return the environment variables in a setting that is a mapping or a list of `NAME=value`.
+    """Mark a setting as used, and return the environment variables in it, given as a mapping or a `NAME=value` list.
 
-    A variable without a value gets its value from `dotenv_values`. Otherwise the member inherits it.
+    A variable that is listed without a value takes it from `dotenv_values`. If it is not there either, it is left out,
+
+    and the member inherits it from the launcher's environment.
     """
     found: dict[str, ImportedValue] = {}
 

@@ -1,4 +1,4 @@
-"""Formats the warnings of an import."""
+"""Formats the report that tells the user which imported settings were left out or work differently."""
 
 from __future__ import annotations
 

@@ -106,9 +106,9 @@ def render_configuration(result: ImportResult, *, name: str, directory: Path) ->
 
 
 class _SourceComments:
-    """The comments of the imported files, indexed by the source line of the setting that they precede.
+    """The comments of the imported files, indexed by the source line of the setting that they describe.
 
-    Each is written above the translation of that line.
+    In the generated configuration, each comment is written above the key that its setting became.
     """
 
     def __init__(self, result: ImportResult) -> None:
@@ -142,7 +142,7 @@ def _iter_agent_source_lines(agent: ImportedAgent) -> Iterator[SourceLine]:
 def _compute_agent_defaults(agents: list[ImportedAgent]) -> dict[str, ConfigValue]:
     """Compute `agentDefaults` from the most common value of each key that all agents set.
 
-    Jobs ignore the keys that they cannot have.
+    Jobs are not counted for the keys `probe` and `restart`, which they cannot have.
     """
     defaults: dict[str, ConfigValue] = {}
     for key in _AGENT_DEFAULTS_KEYS:
@@ -160,9 +160,9 @@ def _compute_agent_defaults(agents: list[ImportedAgent]) -> dict[str, ConfigValu
 
 
 def _find_shared_variables(agents: list[ImportedAgent], comments: _SourceComments) -> dict[str, ConfigValue]:
-    """Return the environment variables that all agents set to the same value.
+    """Return the environment variables that all agents set to the same value, which go to `agentDefaults`.
 
-    A variable with a comment stays with its agents.
+    A variable that has a comment in the source is left out, so that it stays next to its comment.
     """
 
     def is_shared(key: str, entry: ImportedValue) -> bool:

@@ -7,9 +7,9 @@ from collections.abc import Callable
 from contextvars import ContextVar
 
 cluster_option_reader: ContextVar[Callable[[], str | None]] = ContextVar("cluster_option_reader", default=lambda: None)
-"""A context variable with the function that returns the current command's `--cluster` option.
+"""A context variable with a function that returns the value of the running command's `--cluster` option.
 
-The command line sets it, and the API has none.
+The CLI sets it. In the HTTP API it keeps its default, a function that returns None.
 """
 
 

@@ -27,9 +27,9 @@ class ParsedTime:
     at: float
     """The time in seconds since the epoch."""
     later_today_at: float | None = None
-    """Today's occurrence of a time of day without a date, if it is still in the future, or else None.
+    """The alternative reading of a time such as `23:15` as later today, in seconds since the epoch, or None.
 
-    In that case `at` is yesterday's occurrence.
+    It is set only if the user gave no date and that time is still to come today. `epoch_s` is then yesterday's.
     """
 
 

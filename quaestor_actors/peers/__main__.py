@@ -69,10 +69,10 @@ def main() -> int:
 
 
 def _fork_daemon(directory: DaemonDirectory, *, idle_s: float, has_etcd: bool) -> int:
-    """Fork the peers daemon, and return the exit code of the parent or of the daemon.
+    """Fork the peers daemon. Both the parent and the daemon return from here with their exit code.
 
-    The daemon runs in a child of this process, because the service that has started this process must have no unknown
-    child.
+    The parent returns as soon as the daemon listens. The fork keeps the daemon from being a child of the service that
+    has started this process, which must not have a child that it does not know.
     """
     ready, is_ready = os.pipe()
     if os.fork():

@@ -1,4 +1,4 @@
-"""Sends changes to etcd, and not too many at once."""
+"""Queues the peers daemon's writes to etcd, so that only a limited number are in flight at once."""
 
 from __future__ import annotations
 

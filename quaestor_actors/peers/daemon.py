@@ -45,7 +45,10 @@ class DaemonExitReason(Enum):
 
     IDLE = auto()
     STOPPED = auto()
-    """The daemon got SIGTERM. A member starts the next daemon, which may be of another version."""
+    """The daemon got SIGTERM.
+
+    A group member then starts a new daemon, which may run a newer or older version of quaestor.
+    """
     BROKEN = auto()
     """The daemon had an error. Its parent starts the next daemon at once."""
     LOST = auto()
@@ -167,9 +170,9 @@ class PeersDaemon:
     # The event loop, for sessions
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Run a coroutine as a background task, whose failure makes the daemon exit.
+        """Run a coroutine as a background task. If the task fails, the daemon exits.
 
-        The services then start the next daemon.
+        A new daemon is then started in its place.
         """
         task = asyncio.get_running_loop().create_task(coroutine)
         self._tasks.add(task)

@@ -25,7 +25,7 @@ LISTEN_BACKLOG = 4096
 class DaemonDirectory:
     """The peers daemon's directory, which this process has locked.
 
-    The lock ends with the process, and with its forked child.
+    A forked child shares the lock, so it is released only when both processes have ended.
     """
 
     def __init__(self, path: Path, lock: IO[str]) -> None:

@@ -1,7 +1,7 @@
-"""Starts etcd so that it ends with the daemon.
+"""Starts the peers daemon's etcd as a process that is killed when the daemon dies.
 
-A process that has threads must not run Python code after a fork. So the daemon forks only before it has threads, and
-later starts `python -m quaestor_actors.peers.etcd_process PARENT PROGRAM`.
+There are two ways, because a process with threads must not run Python code after a fork. Before the daemon has threads,
+it simply forks. Later it runs this module as a program: `python -m quaestor_actors.peers.etcd_process PARENT PROGRAM`.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ STANDALONE_ETCD_ARGUMENTS = (
     # It is alone, and still waits for other candidates before each start. This is the least time.
     *("--heartbeat-interval=100", "--election-timeout=500"),
 )
-"""The arguments of the etcd that serves the groups of this machine alone.
+"""The command-line arguments of the etcd that serves only the groups of this machine.
 
-Its sockets are in the working directory, named like host:port.
+It listens on Unix sockets in the working directory, whose file names look like addresses, such as `localhost:1`.
 """
 
 

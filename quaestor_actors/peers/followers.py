@@ -1,9 +1,10 @@
 """Sends a group's shared state, and then each change of it, to the members that subscribe to it.
 
-`core.follower` decides when to list, watch and check.
+The state machine in `core.follower` decides when to list the keys, watch them and verify the watch.
 
-Each member has a watch of its own in etcd until it knows everything. Then one watch serves all members of this host,
-because each costs the daemon more than sending the change. The daemon keeps no values.
+A new subscriber gets an etcd watch of its own until it has caught up. It then shares one watch with the other
+subscribers on this host, because a further watch costs the daemon more than forwarding each change. The daemon does not
+store the state's values.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ if TYPE_CHECKING:
 MESSAGE_PART_BYTES = 200_000
 """The approximate size in bytes of each message when a large shared state is sent in parts.
 
-Other messages come in between.
+Splitting lets other messages reach the member between the parts.
 """
 
 Entry = TypeVar("Entry", bound=KeyValue | Deleted)
@@ -54,7 +55,7 @@ class SharedStateSubscriber:
     since: int | None
     """The revision after which the member wants all changes, or None if it wants a full copy.
 
-    The number includes the offset of the revisions that members see.
+    This is a revision as members see it, which is etcd's revision plus an offset.
     """
     revision: int = 0
     """The etcd revision up to which the member has received all changes, or 0 if it has nothing yet."""
@@ -91,7 +92,7 @@ class SharedStateWatchRegistry:
     etcd: EtcdStore
     loop: TaskSpawner
     get_revision_offset: Callable[[], int]
-    """A function that returns the offset that is added to each revision that members see."""
+    """A function that returns the number to add to an etcd revision before it is sent to members."""
     watches_by_prefix: dict[str, set[SharedStateWatch]] = field(default_factory=dict)
 
     def add_reader(self, reader: SharedStateSubscriber, prefix: str, check_etcd: Callable[[], Awaitable[str]]) -> None:
@@ -109,9 +110,10 @@ class SharedStateWatchRegistry:
 
 
 class SharedStateWatch:
-    """Watches one shared state in etcd, and sends its changes to subscribers that are in step.
+    """Watches one shared state in etcd, and sends its changes to a set of subscribers.
 
-    It waits for a slow reader only if that is its only one.
+    A subscriber that reads too slowly is moved to a watch of its own, so that it does not delay the others. A watch
+    with only one subscriber waits for it.
     """
 
     def __init__(
@@ -142,7 +144,8 @@ class SharedStateWatch:
         self._request_tasks: list[asyncio.Task[None]] = []
         """The tasks of this watch's running etcd requests.
 
-        They are either the listing, or the watch and its last check.
+        This is either one task that lists all keys, or one that watches them, followed by the latest task that verifies
+        the watch.
         """
         self._adopt_reader(reader)
         watches.watches_by_prefix.setdefault(prefix, set()).add(self)
@@ -213,7 +216,8 @@ class SharedStateWatch:
     def _can_replace_watch(self, other: SharedStateWatch) -> bool:
         """Return whether this watch can serve the subscribers of another watch as well.
 
-        It must send all that they miss, and check what they know.
+        That requires that this watch will send every change that they still lack, and that its consistency checks cover
+        the keys that they have received.
         """
         if not all(each.readers and each._is_idle and each._follower_state.is_watch_verified for each in (self, other)):  # noqa: SLF001 - of this class
             return False

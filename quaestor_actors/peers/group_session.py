@@ -83,12 +83,10 @@ The daemon's own etcd needs one second to start.
 """
 MIN_UPDATE_DELAY_S = 0.02
 UPDATE_DELAY_PER_MEMBER_S = 0.0005
-"""The delay, per member of a group, for which updates about its members are batched.
+"""The seconds per group member for which changes of the membership are collected into one update.
 
-The whole delay is at least `MIN_UPDATE_DELAY_S`.
-
-It is longer in a large group, because each member gets each update. So hundreds can join at once. A new leader is sent
-at once.
+The total delay is at least `MIN_UPDATE_DELAY_S`. It grows with the group because every member gets every update, and
+batching lets hundreds join at once. A change of the leader is sent without delay.
 """
 STATE_COPY_POLL_INTERVAL_S = 0.02
 """The seconds between two checks whether a new leader's copies of the shared states are up to date."""
@@ -168,9 +166,9 @@ class GroupSession:
         """The connections that know the current state of their group, and get the changes."""
         self._pending_updates: dict[str, _PendingGroupUpdate] = {}
         self._delayed_term_messages: dict[int, list[MessageFromDaemon]] = {}
-        """The leadership messages that wait for a member's shared states to be refreshed, by connection.
+        """The leadership messages that are held back for each member, by connection number.
 
-        They are delayed until the member's copies include a restore.
+        After etcd was restored from a backup, they wait until the member has received the restored shared states.
         """
         self.terms: dict[str, LeaderTerm] = {}
         self._is_closed = False
@@ -445,9 +443,10 @@ class GroupSession:
     def _send_leadership_message(
         self, connection: ControlConnection, message: MessageFromDaemon, *, has_term: bool
     ) -> None:
-        """Send a member a message about its leadership, delayed while its shared states are outdated.
+        """Tell a member that it leads or must stop, but not before it has any restored shared states.
 
-        The messages stay in order. A leader with an outdated copy would overwrite restored values.
+        After a restore from a backup, a leader with an outdated copy would overwrite the restored values. Delayed
+        messages keep their order.
         """
         if connection.number in self._delayed_term_messages:
             self._delayed_term_messages[connection.number].append(message)
@@ -516,7 +515,7 @@ class GroupSession:
     # Errors of etcd
 
     def _release_leaving_members(self) -> None:
-        """While etcd fails, let the members that want to leave and no longer lead disconnect at once.
+        """Disconnect the members that are leaving and no longer lead, without waiting for an etcd that is down.
 
         Their keys are deleted as soon as etcd answers again.
         """

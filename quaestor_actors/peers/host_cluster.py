@@ -43,7 +43,10 @@ RESPONSE_TIMEOUT_S = 0.5
 CONNECT_TIMEOUT_S = 1.0
 ETCD_STARTING_REASON = "etcd starts on this host"
 ETCD_START_GRACE_S = 8.0
-"""The seconds that etcd may take to start before its silence is blamed on something else."""
+"""The seconds for which an etcd that does not answer is reported as still starting.
+
+After that, the reported reason is a problem with the network or the majority.
+"""
 
 
 class MultiHostEtcd:
@@ -57,9 +60,15 @@ class MultiHostEtcd:
         """
         self.own_address = own_address
         self.hosts: frozenset[str] = frozenset()
-        """The addresses of all hosts of the etcd, as given by the service that has joined last."""
+        """The addresses of all hosts of the etcd.
+
+        Each service names them when it joins a group, and the latest list counts.
+        """
         self._started_at = time.monotonic()
-        """The latest time at which etcd may have begun to start, or `-inf` if it has served since."""
+        """The time from which etcd is given `ETCD_START_GRACE_S` to start, or `-inf` once it has served.
+
+        It moves forward as long as something is known to keep etcd from starting.
+        """
         self._connectivity_error = ""
         """The reason why the hosts' etcds cannot reach each other, or empty if none is known."""
         self._majority_error = ""
@@ -176,7 +185,10 @@ class MultiHostEtcd:
             )
 
     async def _move_etcd_leader_away(self, sessions: Iterable[GroupSession]) -> None:
-        """If the leader of a group is on this host, move etcd's leadership to another host."""
+        """Hand etcd's own leadership to another host, if this host leads both etcd and a group.
+
+        Nothing happens if no other host is a better choice.
+        """
         groups = [group for session in sessions for group in session.state.groups.values()]
         leaders = [
             (build_etcd_host(member.peer.daemon_address).url, group.leader is not None and group.leader.value == name)

@@ -1,7 +1,6 @@
-"""Starts this host's member of an etcd on several hosts: finds the others, then execs etcd.
+"""Starts this host's member of an etcd that spans several hosts: finds the other hosts, then execs etcd.
 
-It runs as `python -m quaestor_actors.peers.host_etcd PARENT PROGRAM PLAN` below the peers daemon, in the daemon's
-directory.
+The peers daemon runs it in its own directory as `python -m quaestor_actors.peers.host_etcd PARENT PROGRAM PLAN`.
 """
 
 from __future__ import annotations

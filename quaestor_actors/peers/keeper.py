@@ -1,8 +1,7 @@
 """The parent process of the peers daemon, which restarts the daemon when it is killed.
 
-The parent has imported everything, so it starts the next daemon within milliseconds.
-
-It also keeps the control socket open meanwhile, and the daemon's etcd running. So leaders keep leading, even on a busy
+The parent has already imported all modules, so it forks the next daemon within milliseconds. During the restart, it
+keeps the control socket open and the daemon's etcd running. So the leaders of groups keep leading, even on a busy
 machine.
 """
 

@@ -24,7 +24,7 @@ KEPT_ETCDS_FILE_NAME = "kept.json"
 
 
 class KeptEtcdsFile:
-    """The file that lists the etcds which this host runs only for members on other hosts."""
+    """The file that tells the next peers daemon which etcds to keep running for members on other hosts."""
 
     def __init__(self) -> None:
         """Read the list of etcds that the previous peers daemon has saved."""
@@ -57,7 +57,7 @@ class KeptEtcdsFile:
 
 
 def _build_join_fields(store: ChosenEtcd) -> JoinFields:
-    """Return the fields of a `join` request that would select the given etcd."""
+    """Describe an etcd in the format of a `join` request, which is how the file stores it."""
     hosts: JoinHostsFields = {"addresses": sorted({store.address, *store.other_host_addresses}), "this": store.address}
     return {
         "group": KEPT_ETCDS_FILE_NAME,

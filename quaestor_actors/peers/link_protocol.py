@@ -41,7 +41,8 @@ class EtcdAdmissionRequest(TypedDict):
 class EtcdAdmissionResponse(TypedDict, total=False):
     """The response to a host's request to become a member of etcd.
 
-    It has the new membership as `cluster` and `member`, or else the `reason` for the refusal.
+    If the host was added, `cluster` and `member` describe its new etcd membership. If it was refused, `reason` says
+    why.
     """
 
     cluster: str
@@ -78,7 +79,7 @@ class LinkHandlers(TypedDict, total=False):
 
 
 class GreetingFrame(TypedDict):
-    """The first message on a stream between two hosts, in which the server sends its clock."""
+    """The first message on a stream between two hosts, in which the server sends its current time."""
 
     clock: float
 

@@ -33,9 +33,10 @@ def locate_etcd_files(name: str) -> EtcdFiles:
 
 
 def build_local_etcd(name: str, address: str, addresses: Iterable[str]) -> LocalEtcd:
-    """Return the settings of this host's member of a multi-host etcd.
+    """Return the settings of the etcd process that this host runs as part of a multi-host etcd.
 
-    They follow from the name of its files, the address of this daemon, and the addresses of all daemons.
+    `name` is the directory of its files, `address` is this peers daemon's address, and `addresses` are those of all
+    peers daemons.
     """
     return LocalEtcd(
         this_host=build_etcd_host(address),
@@ -46,10 +47,13 @@ def build_local_etcd(name: str, address: str, addresses: Iterable[str]) -> Local
 
 
 class LinkedEtcdHosts:
-    """Reaches the other hosts of an etcd through their peers daemons. Implements `OtherHostsClient`."""
+    """A client that sends requests to the other hosts of a multi-host etcd, via their peers daemons.
+
+    It implements `OtherHostsClient`.
+    """
 
     def __init__(self, link: PeersDaemonLink, this: EtcdHost) -> None:
-        """Store the link to the other daemons, and this host."""
+        """Store the link to the other hosts' peers daemons, and this host's own address and etcd URL."""
         self._link, self._this_host = link, this
 
     async def fetch_report(self, host: EtcdHost) -> HostReport | MissingReportReason:
@@ -62,7 +66,7 @@ class LinkedEtcdHosts:
             return MissingReportReason.LOST
 
     async def admit(self, host: EtcdHost, ticket: str) -> NewMembership | None:
-        """Ask a host to add this host as a member; return None if it does not answer.
+        """Ask another host to add this host to the etcd cluster. Return None if it does not answer.
 
         Raises:
             CannotJoinError: it refuses.
@@ -90,8 +94,8 @@ class LinkedEtcdHosts:
         return answer.get("has_room")
 
     async def publish_host_list(self, own: ListedEtcdMember, members: Sequence[ListedEtcdMember]) -> Collection[str]:  # noqa: ARG002 - as in `OtherHostsClient`
-        """Announce nothing, and return an empty collection.
+        """Do nothing and return an empty collection, because peers daemons need not publish a host list.
 
-        Each host's report already has the hosts that its daemon names now.
+        The report that `fetch_report` gets from a host already contains that host's current list.
         """
         return ()

@@ -1,7 +1,7 @@
-"""Connections between the peers daemons of several hosts. Only daemons with the same cookie can talk to each other.
+"""Opens and serves the gRPC connections between the peers daemons of several hosts.
 
-They use gRPC, with TLS in both directions. Two hosts keep one stream for the requests of each: a call for every
-request would take twice the time.
+They use mutual TLS, so only daemons with the same cookie can talk to each other. Each host sends all its requests to
+another host over one long-lived stream, because a new gRPC call for every request would take twice the time.
 """
 
 from __future__ import annotations
@@ -84,7 +84,10 @@ class LinkSettings(NamedTuple):
     port: int
     """The port to listen on, or 0 for any free port."""
     cookie_file: str
-    """The path of the cookie file, or of the TLS identity that a launcher gave this user instead."""
+    """The path of the file with the secret for TLS between the hosts.
+
+    It is the cookie file, or else a file with a certificate and key that a launcher has given to this user.
+    """
 
 
 class PeersDaemonLink:
@@ -141,9 +144,9 @@ class PeersDaemonLink:
         return make_identity_in_subprocess(self.settings.cookie_file, [self.settings.host])
 
     def set_client_identity(self, identity: CookieIdentity) -> None:
-        """Set the client certificate for requests to other hosts.
+        """Set the TLS client certificate for requests to other hosts.
 
-        A process that only sends requests needs no other setup.
+        A process that only sends requests, and serves none, can call this instead of `open`.
         """
         self._credentials = grpc.ssl_channel_credentials(
             identity.authority.encode(), identity.key.encode(), identity.certificate.encode()

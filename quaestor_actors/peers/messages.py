@@ -242,7 +242,7 @@ class MessageRouter:
         return next((each for each in connections if each is not None), None)
 
     def _list_receiver_connection_numbers(self, envelope: DeliverRequest) -> list[int]:
-        """Return the numbers of the local connections, open or closed, over which the receiver has joined."""
+        """Return the numbers of the control connections, open or closed, of a message's receiving member."""
         name = envelope["group"], envelope["receiver"]
         return [
             number

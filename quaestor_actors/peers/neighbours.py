@@ -38,7 +38,7 @@ class NeighbourHosts:
         self._etcds_by_address: dict[Address, MultiHostEtcd] = {}
 
     async def open_link(self, store: ChosenEtcd, host: str) -> PeersDaemonLink | None:
-        """Open and return a group's link to other hosts, and start the group's multi-host etcd if it has one.
+        """Open and return the link to a group's other hosts. Also start its multi-host etcd, if any.
 
         Args:
             store: the etcd of the group.
@@ -72,9 +72,9 @@ class NeighbourHosts:
         return link
 
     def get_etcd_error(self, store: ChosenEtcd) -> str:
-        """Return why this host's member of a multi-host etcd is down.
+        """Return why the etcd process that this host runs for a multi-host etcd is down.
 
-        The result is empty if the etcd runs, or if this host does not run it.
+        Return an empty string if that process is up, or if this host does not run one.
         """
         cluster = None if store.this is None else self._etcds_by_address.get(store.this)
         return "" if cluster is None else cluster.outage_reason

@@ -30,9 +30,10 @@ from quaestor_actors.util import system_calls
 from quaestor_actors.util.backoff import grow_delay
 
 OWN_ETCD_SPEC = StoreSpec(endpoints=((f"{UNIX_SOCKET_PREFIX}localhost:1", 0),))
-"""The connection settings of the daemon's etcd, which listens on a Unix socket.
+"""The connection settings of the single-machine etcd that the peers daemon runs.
 
-The socket is in the daemon's working directory. etcd requires a name and a number.
+This etcd listens on a Unix socket in the daemon's working directory. The socket is named `localhost:1`, because etcd
+requires the form `name:number`.
 """
 
 ETCD_MAINTENANCE_RULES = UpkeepRules(is_saved_by_daemon=True)
@@ -46,7 +47,7 @@ MAX_RESTART_DELAY_S = 5.0
 MIN_STABLE_UPTIME_S = 2.0
 """The seconds that etcd must run for its start to count as successful."""
 EXIT_REASON_RETENTION_S = 10.0
-"""The seconds for which the reason for etcd's exit is still reported."""
+"""The seconds after etcd's exit during which `recent_error` still returns the reason for that exit."""
 STOP_TIMEOUT_S = 5.0
 POLL_INTERVAL_S = 0.01
 MAX_LOG_BYTES = 1_000_000
@@ -79,7 +80,8 @@ class DaemonManagedEtcd:
         self._pidfd: int | None = None
         """The pidfd through which signals are sent to etcd.
 
-        If the daemon's parent reaps etcd, the pid is free before the daemon knows.
+        The pid would be unsafe: the daemon's parent may reap etcd, which frees the pid for reuse before the daemon
+        notices.
         """
         self._restart_timer: asyncio.TimerHandle | None = None
         self._is_stopping = False
@@ -91,9 +93,9 @@ class DaemonManagedEtcd:
 
     @property
     def recent_error(self) -> str:
-        """The reason why etcd is down, or was down until a moment ago.
+        """The reason for etcd's last exit or failed start, if that was only a few seconds ago.
 
-        It is empty if etcd runs, or if the reason is unknown.
+        Otherwise, or if the reason is unknown, it is an empty string.
         """
         return self._last_error if time.monotonic() < self._ended_at + EXIT_REASON_RETENTION_S else ""
 

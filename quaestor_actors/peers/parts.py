@@ -20,9 +20,9 @@ if TYPE_CHECKING:
 
 
 class LazyDaemonComponents:
-    """Imports and creates each component of the peers daemon on first use.
+    """Holds the peers daemon's optional parts, such as the message router, and creates each on first use.
 
-    That saves a fifth of the daemon's start time.
+    Their modules are imported only then, which saves a fifth of the daemon's start time.
     """
 
     def __init__(
@@ -53,7 +53,7 @@ class LazyDaemonComponents:
 
     @property
     def neighbours(self) -> NeighbourHosts:
-        """The links to other hosts, and the etcds shared with them."""
+        """The manager of the connections to other hosts' peers daemons, and of the multi-host etcds."""
         if self._neighbours is None:
             from quaestor_actors.peers.host_watch import EtcdHostMonitor  # noqa: PLC0415
             from quaestor_actors.peers.neighbours import NeighbourHosts  # noqa: PLC0415
@@ -99,6 +99,6 @@ class LazyDaemonComponents:
         )
 
     async def close(self) -> None:
-        """Close the links to other hosts, and stop the etcds shared with them."""
+        """Close the connections to other hosts, and stop this host's processes of multi-host etcds."""
         if self._neighbours is not None:
             await self._neighbours.close()

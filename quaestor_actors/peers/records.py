@@ -1,6 +1,6 @@
-"""The on-disk event log of groups.
+"""Writes the events of groups to a log file on disk.
 
-The next peers daemon also reads from it since when and why a member is the leader.
+After a restart, the peers daemon reads this log to learn when and why the current leader was elected.
 """
 
 from __future__ import annotations

@@ -183,7 +183,7 @@ class RequestDispatcher:
                 self._log.info("a service sends %r, which this version does not know", name[:50])
 
     async def resume_shared_etcd(self, store: ChosenEtcd) -> None:
-        """Resume this host's member of a multi-host etcd, although no local group member needs it."""
+        """Start this host's process of a multi-host etcd again, for the sake of group members on other hosts."""
         try:
             link = await self._components.neighbours.open_link(store, "")
             self._sessions.open(store, "").link = link

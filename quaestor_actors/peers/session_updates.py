@@ -29,13 +29,13 @@ class _TrackedSession:
     request: JoinRequest
     """The join request of the member that joined the session last."""
     host: ClusterHost | None = None
-    """The cluster host whose address the session's link was opened with."""
+    """This machine's entry in the cluster's hosts, as it was when the link to other hosts was opened."""
     last_logged_error: str = ""
     """The last update error that was logged for the session."""
 
 
 class SessionUpdater:
-    """Runs one update task for each session that depends on a cluster or a cookie."""
+    """Periodically applies changes of a cluster's etcd settings or cookie to the daemon's etcd sessions."""
 
     def __init__(self, sessions: SessionPool, components: LazyDaemonComponents, loop: TaskSpawner) -> None:
         """Start without any tracked session."""
@@ -46,7 +46,7 @@ class SessionUpdater:
         self._log = logging.getLogger("daemon")
 
     def track_session(self, session: GroupSession, request: JoinRequest) -> None:
-        """Start updating a session's etcd settings and link periodically, until the session ends."""
+        """Start a task that keeps a session's etcd settings and its link to other hosts up to date."""
         # The certificates of an etcd that the daemon keeps change only with a restart.
         if session.store.is_run_by_daemon or not (request.environment_tag or request.cookie_file):
             return
@@ -82,7 +82,7 @@ class SessionUpdater:
             await session.link.open()
 
     async def _replace_link(self, session: GroupSession, request: JoinRequest) -> None:
-        """Open the session's link at this host's current address, and tell the other hosts."""
+        """Reopen the link to other hosts at this host's current address, and announce that address."""
         here = await run_in_daemon_thread(stores.find_advertised_address, request, session.store)
         link = session.link = await self._components.neighbours.open_link(session.store, here)
         for number, local in tuple(session.state.local_members.items()):

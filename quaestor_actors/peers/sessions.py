@@ -23,14 +23,14 @@ from quaestor_actors.util.atomic_file import write_atomically
 
 LEASES_FILE_NAME = "leases.json"
 ETCD_MAJORITY_TIMEOUT_S = 3600.0
-"""The seconds that a host without members keeps its etcd running while there is no majority.
+"""The seconds for which a host without group members keeps running an etcd that has no quorum.
 
-The majority may need this host, but the other hosts may never return.
+The other hosts may need this one to regain the quorum. The time is limited because they may never return.
 """
 
 
 class SessionPool:
-    """Creates sessions when they are needed, and remembers their leases for the next daemon."""
+    """Creates the peers daemon's etcd sessions on demand, and saves their lease ids for a restart."""
 
     def __init__(
         self,
@@ -59,7 +59,10 @@ class SessionPool:
         self._leases = _load_leases()
         self._kept_etcds_file = KeptEtcdsFile()
         self._resumed_stores: set[ChosenEtcd] = set()
-        """The multi-host etcds that were resumed at start, and for which remote members are not yet known."""
+        """The multi-host etcds that were adopted from the previous daemon and have not answered yet.
+
+        Until one answers, it is unknown whether members on other hosts still need it.
+        """
         self._log = logging.getLogger("daemon")
 
     def __iter__(self) -> Iterator[GroupSession]:
@@ -87,7 +90,10 @@ class SessionPool:
         )
 
     def claim_stores_to_resume(self) -> tuple[ChosenEtcd, ...]:
-        """Return the etcds that the previous daemon ran only for remote members, and mark them as resumed."""
+        """Return the etcds that the previous daemon ran for members on other hosts, to be started again.
+
+        From now on, their sessions count as needed until etcd answers.
+        """
         self._resumed_stores |= {*self._kept_etcds_file.previous_daemon_stores}
         return self._kept_etcds_file.previous_daemon_stores
 
@@ -98,7 +104,7 @@ class SessionPool:
         )
 
     def open(self, store: ChosenEtcd, group: str) -> GroupSession:
-        """Return the session for a new member of a group.
+        """Return the session with the given etcd for a member that joins a group, creating it if needed.
 
         Raises:
             UnusableMessageError: the group would have two leaders, because its members here use different etcds.

@@ -40,7 +40,10 @@ def build_snapshot(sessions: Iterable[GroupSession], components: LazyDaemonCompo
 
 
 def list_services(sessions: Iterable[GroupSession]) -> list[ServiceDocument]:
-    """Return the group members' services that balancers cannot find in an etcd themselves."""
+    """Return the services of the group members whose etcd is run by the peers daemon.
+
+    Balancers cannot find these services in an etcd themselves.
+    """
     found = [
         _describe_service(service, group, peer)
         for session in sessions
@@ -53,7 +56,7 @@ def list_services(sessions: Iterable[GroupSession]) -> list[ServiceDocument]:
 
 
 def _iter_offered_members(session: GroupSession) -> Iterator[tuple[str, PeerRecord]]:
-    """Yield the group name and record of each member whose services this host's balancers offer."""
+    """Yield the group name and record of each member whose services belong in the list for balancers."""
     if session.store.is_own:
         yield from (
             (each.group, each.peer)

@@ -20,7 +20,7 @@ class EtcdSpaceMonitor:
     """
 
     def __init__(self, sessions: Iterable[GroupSession], loop: TaskSpawner) -> None:
-        """Start without any reader."""
+        """Create a monitor that does not read the size of any etcd yet."""
         self._sessions = sessions
         self._loop = loop
         self._reader_tasks_by_etcd: dict[str, asyncio.Task[None]] = {}
@@ -40,7 +40,7 @@ class EtcdSpaceMonitor:
                 )
 
     def get(self, store: ChosenEtcd) -> DatabaseSpace | None:
-        """Return the last known database space of an etcd on this host.
+        """Return the last known database size and quota of an etcd on this host.
 
         Return None if it is unknown, or if the daemon does not run that etcd.
         """

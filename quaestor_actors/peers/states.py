@@ -61,15 +61,15 @@ class _StateSubscription(NamedTuple):
     group: str
     fields: SubscribeStateFields
     lease: int
-    """The id of the daemon's lease when the member subscribed.
+    """The id of the peers daemon's etcd lease at the time when the member subscribed.
 
-    While it stays the same, etcd has not been replaced.
+    As long as the daemon has this lease, etcd cannot have been replaced by another one.
     """
     reader: SharedStateSubscriber
     is_resent_after_restore: bool = False
-    """Whether the state is being sent again because the member's copy predates a restore of etcd.
+    """Whether the whole state is being sent to the member again, because etcd was restored from a backup.
 
-    The member keeps the old copy until the reader has sent the new one.
+    The member keeps its outdated copy until the new one has been sent.
     """
 
 
@@ -98,7 +98,7 @@ class SharedStateServer:
         get_session: Callable[[], PeersSession],
         get_last_error: Callable[[], str],
     ) -> None:
-        """Create the etcd client, without any subscription yet.
+        """Create the server with its own etcd client and no subscriptions.
 
         Args:
             store: the etcd that has the states.
@@ -117,15 +117,15 @@ class SharedStateServer:
         self._watches = SharedStateWatchRegistry(self._etcd, loop, self._get_revision_offset)
         self._write_slots = WriteSlotPool(prefix="", lease=0)
         self._pending_writes: dict[tuple[int, Json], tuple[asyncio.Task[object] | None, WriteSlot | None]] = {}
-        """The task of each unfinished write, by connection number and request id.
+        """The unfinished writes to shared states, by connection number and request id.
 
-        Each comes with the write's current slot, if it has one.
+        Each value is the task that performs the write, and its write slot (see `_write_with_slot`). Either may be None.
         """
         self.change_count_by_group: Counter[str] = Counter()
         """The number of changes that local members have made to shared states, by group."""
 
     def update_store(self, store: ChosenEtcd) -> None:
-        """Switch to the current connection settings of the etcd."""
+        """Apply new connection settings for etcd, and reconnect if they differ from the current ones."""
         before, self._store = self._store, store
         if store.spec != before.spec:
             self._loop.spawn(self._etcd.redirect(store.spec))
@@ -156,9 +156,10 @@ class SharedStateServer:
         )
 
     def resubscribe_all(self) -> None:
-        """Send all subscribed states again in full, because the revision offset has changed.
+        """Send every subscribed state to its member again in full.
 
-        Subscriptions to changes since a revision continue, unless etcd may have been replaced.
+        Call this when the offset that the daemon adds to etcd's revisions has changed. A subscription that only gets
+        changes continues, unless etcd may have been replaced: then it fails.
         """
         for each in [each for each in self._subscriptions.values() if each.reader.watch is not None]:
             if each.fields["since"] is None:
@@ -168,9 +169,9 @@ class SharedStateServer:
                 _refuse_outdated_change_feed(each.reader.connection, each.fields)
 
     def resend_states_after_restore(self, group: str) -> None:
-        """Send a group's subscribed states again in full when the group's restore has finished.
+        """Send a group's shared states to their subscribers again in full, after a backup was restored.
 
-        A watch cannot tell when it has delivered all of the restored data.
+        The etcd watch would deliver the restored data, too, but could not tell when that data is complete.
         """
         for each in [each for each in self._subscriptions.values() if each.reader.watch is not None]:
             if each.group == group and each.fields["since"] is None:
@@ -199,7 +200,7 @@ class SharedStateServer:
         return 0 if lease is None else lease.number
 
     def cancel_request(self, connection: ControlConnection, number: Json) -> None:
-        """Cancel a member's subscription, or stop retrying its write."""
+        """Cancel a member's subscription to a shared state, or its pending write, by the request id."""
         request_key = connection.number, number
         if request_key in self._pending_writes:
             writer, slot = self._pending_writes.pop(request_key)
@@ -235,7 +236,7 @@ class SharedStateServer:
     def write(
         self, connection: ControlConnection, local: LocalMember, fields: SetStateFields
     ) -> Coroutine[None, None, WriteSucceededFields | RequestFailedFields]:
-        """Start an atomic, exactly-once write of keys, and return a coroutine for its result.
+        """Return a coroutine that writes a member's changes to a shared state atomically and exactly once.
 
         Args:
             connection: the member's connection.
@@ -266,7 +267,10 @@ class SharedStateServer:
     async def _attempt_write(
         self, request_key: tuple[int, Json], local: LocalMember, fields: SetStateFields, deadline: float
     ) -> WriteSucceededFields | RequestFailedFields | None:
-        """Try a write once and return its result, or None if nothing was written and a retry may succeed."""
+        """Make one attempt to write to a shared state, and return the reply for the member.
+
+        Return None if nothing was written and another attempt may succeed.
+        """
         session, last_error = self._get_session(), self._get_last_error()
         only_deletes = all(value is None for value in fields["values"].values())
         if (last_error and not (only_deletes and is_database_full_error(last_error))) or self._read_clock() > deadline:
@@ -304,7 +308,11 @@ class SharedStateServer:
         lease: int,
         deadline: float,
     ) -> _WriteAttemptResult:
-        """Write to etcd exactly once, using a slot key that shows whether a request took effect."""
+        """Run an etcd transaction exactly once, even if etcd's answer is lost and the request is repeated.
+
+        The transaction also changes a helper key, its write slot. Reading that key shows whether the transaction took
+        effect.
+        """
         try:
             slot = await self._acquire_write_slot(lease)
         except StoreError as error:
@@ -323,9 +331,10 @@ class SharedStateServer:
     async def _delete_without_slot(
         self, operations: list[Operation], conditions: list[Condition]
     ) -> _WriteAttemptResult:
-        """Delete keys without writing a slot key, which a full etcd would refuse.
+        """Delete keys from an etcd whose database is full.
 
-        The request is sent once. It names the current revisions of its keys, so a late one deletes no newer value.
+        A full etcd refuses to write the helper key that `_write_with_slot` needs, so this request is sent only once. It
+        requires the keys' current revisions, so it cannot delete a newer value if it arrives late.
         """
         named, revision_checks = {each.key for each in conditions}, list[Condition]()
         for key in (each.key for each in operations if each.key not in named):
@@ -341,7 +350,10 @@ class SharedStateServer:
         return next(iter((await self._etcd.get(key)).entries), None)
 
     async def _acquire_write_slot(self, lease: int) -> WriteSlot:
-        """Return a free write slot, after closing the slots of all writes whose outcome is unknown."""
+        """Return a free write slot, the helper key in etcd that shows whether a write took effect.
+
+        First delete the slots of all earlier writes whose outcome is unknown.
+        """
         if self._write_slots.lease != lease:
             self._write_slots = WriteSlotPool(
                 prefix=keys.build_write_slot_prefix(lease, os.urandom(8).hex()), lease=lease
@@ -423,9 +435,10 @@ class SharedStateServer:
                 writing = found
 
     async def _send_next_write_request(self, writing: WriteInFlight) -> WriteInFlight | WriteResult | None:
-        """Send the next etcd request of a write, and return the write's new state or its result.
+        """Send etcd the next request of a write: the transaction, or a check of whether that took effect.
 
-        Return None if the outcome stays unknown.
+        Return the write's result, or the write itself if it needs another request, or None if its outcome cannot be
+        found out.
         """
         if writing.phase is WritePhase.READ_SLOT:
             return writing.on_slot_read(await self._fetch_entry(writing.slot.key))
@@ -462,9 +475,9 @@ def _build_transaction(
 
 
 def _convert_store_error(error: StoreError, *, is_uncertain: bool) -> RequestFailedFields | None:
-    """Convert an etcd error to the failure reply for a write, or return None to retry.
+    """Return the failure reply for a write that has ended with an etcd error.
 
-    None means that nothing was written, and that the next attempt may succeed.
+    Return None if the write should be retried, because nothing was written and the next attempt may succeed.
     """
     if is_uncertain:
         return _build_failure_reply("etcd", f"{error}; the value may have been written or not")

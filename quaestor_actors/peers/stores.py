@@ -32,7 +32,10 @@ Several members may join at the same time, each on its own thread.
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ChosenEtcd:
-    """The etcd that was chosen for a group. Equal instances share a session."""
+    """The etcd that a group uses: how to connect to it, and who runs it.
+
+    The daemon opens one session for all instances that compare equal.
+    """
 
     spec: StoreSpec
     is_own: bool
@@ -43,7 +46,7 @@ class ChosenEtcd:
     cookie_file: str = ""
     """The path of the cookie that secures messages between hosts, or "" if they send none."""
     is_run_by_cluster: bool = False
-    """Whether the members' cluster has started this etcd, with settings that lose no data."""
+    """Whether the members' cluster runs this etcd itself, which guarantees settings that lose no data."""
     cluster: Path | None = None
     """The runtime directory of the cluster that configures this etcd, or None if no cluster does."""
 
@@ -125,7 +128,7 @@ def choose_store(request: JoinRequest) -> ChosenEtcd:
 
 
 def update_cluster_files_copy(request: JoinRequest) -> None:
-    """Update the local copy of a cluster's files if the member's cluster belongs to another user.
+    """Fetch a copy of a cluster's etcd access files, if the originals belong to another user.
 
     This may wait for the launcher, so the event loop must not call it.
 
@@ -158,7 +161,7 @@ def build_multi_host_etcd_spec(this: Address) -> StoreSpec:
 
 
 def with_own_address(hosts: EtcdHostAddresses) -> EtcdHostAddresses:
-    """Return a copy of the etcd hosts in which this machine's own address is identified.
+    """Return a copy of an etcd's host addresses with `own_address` set to the one of this machine.
 
     This may wait for a DNS server, so the event loop must not call it.
 
@@ -220,7 +223,7 @@ def find_cluster_host(environment_tag: str) -> ClusterHost | None:
 
 
 def list_services_to_register(request: JoinRequest) -> tuple[Location, ...]:
-    """Return those services of a joining member that its cluster agent does not register already."""
+    """Return the services that a joining member names, except those that its cluster already registers."""
     cluster = _try_read_cluster_stores(request.environment_tag)
     agent = MemberName.parse(parse_member_name(request.environment_tag)).agent
     registered = frozenset() if cluster is None else cluster.services.get(agent, frozenset())
@@ -239,7 +242,7 @@ def parse_member_name(environment_tag: str) -> str:
 def _validate_endpoints_and_paths(spec: StoreSpec) -> None:
     """Raise an error if an etcd endpoint is malformed, or if a TLS or password path is not absolute.
 
-    Such names would mean something else to the daemon, or nothing.
+    A relative path would be resolved in the daemon's working directory, not in the member's.
     """
     for host, _ in spec.endpoints:
         if not host.isprintable() or set(host) & set(" /@?#"):
@@ -273,9 +276,9 @@ def _build_unknown_etcd_error(reason: str) -> UnusableMessageError:
 
 
 def _try_read_cluster_stores(environment_tag: str) -> ClusterEtcdSettings | None:
-    """Return the store settings of a member's cluster, or None if they cannot be read.
+    """Return the etcd settings of a member's cluster, or None if they cannot be read.
 
-    That is no error, because the member may name its own etcd.
+    Unreadable settings are not an error, because the member may name an etcd itself.
     """
     try:
         return _read_cluster_stores(environment_tag)
@@ -284,7 +287,7 @@ def _try_read_cluster_stores(environment_tag: str) -> ClusterEtcdSettings | None
 
 
 def _read_cluster_stores(environment_tag: str) -> ClusterEtcdSettings | None:
-    """Return the store settings of the cluster that a member's environment tag names.
+    """Return the etcd settings of the cluster that a member's environment tag names.
 
     Raises:
         OSError: its file cannot be read, for example because it belongs to another user.

@@ -27,7 +27,7 @@ MAX_GREETING_DELAY_S = 2.0
 A later message would give too inexact a time.
 """
 _CERTIFICATE_ERRORS = ("CERTIFICATE_VERIFY_FAILED", "CERTIFICATE_REQUIRED", "UNKNOWN_CA", "DECRYPT_ERROR")
-"""The words in BoringSSL's errors about a certificate from another CA."""
+"""The substrings by which gRPC's TLS errors show that a certificate comes from an unknown CA."""
 
 
 class HostUnreachableError(Exception):

@@ -100,7 +100,7 @@ class FakeClock:
         self._now = max(self._now, end)
 
     def jump(self, seconds: float) -> None:
-        """Move the time forward in one step, as after a suspend, so that timers become due together.
+        """Move the time forward without stopping at timers, as when a machine wakes from sleep.
 
         Raises:
             ValueError: `seconds` is negative.
@@ -108,7 +108,7 @@ class FakeClock:
         self.advance(seconds)
 
     def turn_wall_clock(self, seconds: float) -> None:
-        """Move only the wall clock, forward or back, like an administrator or NTP."""
+        """Shift the wall clock by `seconds`, as NTP or an administrator would. The monotonic time stays."""
         self._wall_clock_offset += seconds
 
     def _find_next_due_time(self, end: float) -> float | None:

@@ -22,8 +22,8 @@ MemberKeyT = TypeVar("MemberKeyT", bound=Hashable)
 class FakeProbe(Generic[MemberKeyT]):
     """A fake health probe that reports each change of its members' health, like the real probes.
 
-    It reports the first result for a member, and then each one that differs from the last. The results come from
-    `answer`, else from `by_default`. They need not match what the process really does.
+    It reports a member's first result, and then each result that differs from the previous one. A test sets the results
+    with the method `answer`; otherwise the function `by_default` gives them. No real process is checked.
     """
 
     def __init__(
@@ -49,7 +49,7 @@ class FakeProbe(Generic[MemberKeyT]):
         return frozenset(self._last_health)
 
     def add(self, key: MemberKeyT, _target: object = None) -> None:
-        """Start watching a member and check it at once, forgetting any previous health."""
+        """Start watching a member and check it at once. The result is reported even if it has not changed."""
         self._last_health[key] = None
         self._check_member(key)
 

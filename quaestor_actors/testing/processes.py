@@ -32,7 +32,7 @@ from quaestor_actors.testing.clock import FakeClock
 from quaestor_actors.util.ports import PortHolder
 
 FIRST_FAKE_PIDFD = 2_000_000
-"""The first descriptor number of fake processes. No open file has such a number."""
+"""The number of the first fake pidfd. It is so high that no real open file has it."""
 FIRST_PID = 100
 FIRST_FREE_PORT = 40_000
 CLOCK_TICKS_PER_S = 100
@@ -261,7 +261,7 @@ class FakeProcesses:
         return None if self.start_ticks(pid) is None else self._open_pidfd(self._processes_by_pid[pid])
 
     def watch_child(self, pid: int) -> WatchedProcess:
-        """Open a descriptor of a child that is not reaped yet, dead or alive.
+        """Open a fake pidfd for a child process, which may be alive or a zombie.
 
         Raises:
             ProcessLookupError: No process has the pid.
@@ -312,12 +312,15 @@ class FakeProcesses:
         del self._processes_by_pidfd[watched.pidfd]
 
     def find_tagged(self, prefix: str) -> dict[ProcessId, str]:
-        """Return every live member whose tag has this prefix, with the rest of the tag."""
+        """Return the live members whose environment tag starts with `prefix`, each with the rest of its tag."""
         members = [each for each in self._list_tagged_group_leaders(prefix) if not each.is_forked]
         return {each.id: each.tag.removeprefix(prefix) for each in members}
 
     def find_remains(self, prefix: str) -> dict[ProcessId, str]:
-        """Return the live children of members with this tag prefix that have left their process groups."""
+        """Return the orphans: live processes that a member has started, and that have left its process group.
+
+        Only processes whose environment tag starts with `prefix` are returned, each with the rest of its tag.
+        """
         return {
             each.id: each.tag.removeprefix(prefix) for each in self._list_tagged_group_leaders(prefix) if each.is_forked
         }

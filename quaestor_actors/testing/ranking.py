@@ -76,7 +76,8 @@ class RankingContract(ABC):
     def reports(self) -> st.SearchStrategy[LoadReport]:
         """Return a hypothesis strategy for load reports.
 
-        Some have common numbers, so that many are equal. Others have any numbers.
+        Some reports use a few small values, so that ties are frequent. The others use arbitrary values, including
+        extreme ones.
         """
         everyday = st.builds(
             LoadReport,
@@ -98,7 +99,7 @@ class RankingContract(ABC):
         return st.one_of(everyday, anything)
 
     def candidates(self) -> st.SearchStrategy[Candidate]:
-        """Return a hypothesis strategy for candidates with a capacity above 0, like the balancer's."""
+        """Return a hypothesis strategy for candidates. As in the balancer, their capacity is above 0."""
         return st.builds(
             Candidate,
             location=self.locations(),
@@ -247,7 +248,10 @@ class RankingContract(ABC):
         return ranking
 
     def _run_with_hypothesis(self, check: Callable[..., None], *strategies: st.SearchStrategy[Any]) -> None:
-        """Run a check with hypothesis, which needs a new function for each class."""
+        """Run a check function with examples that hypothesis draws from the strategies.
+
+        The function is decorated here at run time, because hypothesis needs a separate test function for each subclass.
+        """
         test = given(*strategies)(check)
         if self.settings is not None:
             test = self.settings(test)

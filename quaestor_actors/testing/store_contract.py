@@ -52,9 +52,9 @@ WatchStream = AsyncGenerator[WatchBatch, None]
 
 
 class StoreHarness(ABC):
-    """The base class with the settings and hooks through which the contract tests use a store.
+    """The base class of the store contract tests, with the settings and hooks that a subclass overrides.
 
-    Each case needs a new object, as pytest and unittest create it.
+    Each test case needs a new instance of the class, which pytest and unittest create anyway.
     """
 
     shares_data = True
@@ -377,9 +377,10 @@ class WatchesContract(StoreHarness):
 
     @as_test_case
     async def test__watch__of_a_long_past__has_batches_that_can_be_resumed_from(self) -> None:
-        """Check that a watch can resume from each batch, whose revision is that of its last change.
+        """Check that a watch over a long history can be resumed after any batch, without gaps or repeats.
 
-        etcd sends a long history a thousand revisions at a time.
+        For that, a batch's revision must be the revision of its last change. etcd sends a long history in batches of a
+        thousand revisions.
         """
         number = 2_500
         async with self.open_store() as store:

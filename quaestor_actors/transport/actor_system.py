@@ -25,9 +25,9 @@ ADMIN_ANSWER_TIMEOUT = timedelta(seconds=10)
 """The time that Thespian's administrator process may take to answer on a busy machine."""
 
 ADMIN_POLL_INTERVAL = timedelta(seconds=2)
-"""The interval at which a client checks whether the administrator closed all its connections unanswered.
+"""The interval at which a connecting client checks whether Thespian's administrator has rejected it.
 
-If so, the client gives up.
+The administrator rejects a client by closing its connections without an answer. The client then gives up.
 """
 
 
@@ -53,7 +53,7 @@ class AttachOnlySystemBase(SealedTCPBase):
             raise
 
     def _startAdmin(self, *_: Any) -> None:  # noqa: N802 - Thespian's name
-        """Raise NotRunningError instead of starting a new actor system, as stock Thespian would."""
+        """Raise NotRunningError. Thespian's own method would start a new actor system here."""
         raise NotRunningError("the cluster's actor system has ended")
 
     def _verifyAdminRunning(self) -> bool:  # noqa: N802 - Thespian's name
@@ -123,7 +123,7 @@ class ReadyFds:
 class ActorSystemConnection:
     """This process's own connection to an actor system, for use by one thread.
 
-    It can sleep on messages and file descriptors at once.
+    Its `receive` can wait for messages and for readable file descriptors at the same time.
     """
 
     def __init__(self, system: ActorSystem) -> None:
@@ -133,7 +133,7 @@ class ActorSystemConnection:
     def send(self, address: ActorAddress, message: object) -> None:
         """Send a message, and wait until it is delivered or `thespian_patches.OPERATION_TIMEOUT` has passed.
 
-        An actor that hangs gets the message when it continues. `receive` sends pending messages while it waits.
+        After a timeout the message stays queued, and later calls of `receive` deliver it once the actor responds.
 
         Raises:
             NotRunningError: the actor at the address has ended.

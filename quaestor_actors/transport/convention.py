@@ -1,10 +1,14 @@
-"""A leaderless version of Thespian's convention (its multi-host membership): each host registers with all others.
+"""Tracks which hosts of a cluster are alive, by heartbeats that each host sends to all others.
 
-A stock convention has one leader, and its members know each other only through the leader. With several possible
-leaders the members change sides as leaders come and go. Here each administrator treats the others as its members. It
-registers with each of them again and again, and drops hosts that are silent for a while. It notifies its handlers (see
-`Actor.notifyOnSystemRegistrationChanges`) when a host comes, goes, or changes its capabilities. Each registration has
-the capabilities of its sender, so `createActor` with requirements works, too.
+This replaces Thespian's "convention", its protocol for several hosts. There, hosts know each other only through one
+
+leader, and with several possible leaders they switch between them as leaders come and go. Here there is no leader:
+
+each host's administrator process sends the others a registration as its heartbeat, and drops hosts that are silent
+
+for a while. Actors that have called `Actor.notifyOnSystemRegistrationChanges` are notified when a host joins, leaves,
+
+or changes its capabilities. Each heartbeat has its sender's capabilities, so `createActor` with requirements works.
 """
 
 from __future__ import annotations
@@ -45,15 +49,15 @@ All hosts must know of a loss within two seconds. This leaves 0.4 s for a busy m
 """
 
 STALL_THRESHOLD_S = 0.25
-"""The seconds by which a heartbeat check must be late to show that this host's administrator has stalled.
+"""The seconds by which the periodic check of heartbeats may run late before this host counts as stalled.
 
-A stalled administrator has not read the latest heartbeats.
+After a stall, other hosts may seem silent only because this host has not read their latest heartbeats yet.
 """
 
 STALL_GRACE_PERIOD = 2 * HEARTBEAT_INTERVAL
-"""The extra time that silent hosts get after this host has stalled: two heartbeats.
+"""The extra time that silent hosts get to send a heartbeat after this host has stalled: two intervals.
 
-Their heartbeats may be late, too: the cause that stopped this host may have stopped the others.
+Whatever stalled this host may have delayed the other hosts, too.
 """
 
 REJECTED_HEARTBEATS_THRESHOLD = 3
@@ -80,7 +84,7 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
         self._refusal_counts: dict[str, int] = {}
         """The number of heartbeats in a row that each other host has rejected."""
         self._pending_refusal_updates: list[ActorSystemConventionUpdate] = []
-        """The updates about refusals that the handlers have not received yet."""
+        """The queued notifications for subscribed actors that a host rejects our heartbeats, or no longer does."""
 
     def isConventionLeader(self) -> bool:  # noqa: N802 - Thespian's name
         """Return True, because every host acts as its own convention leader."""
@@ -141,14 +145,14 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
         return [*sends, *(intent for each in unknown for intent in self._notifications_of(each))]
 
     def _grant_grace_period(self, now: float) -> None:
-        """Give hosts that seem silent some more time, because this host has stalled."""
+        """Give each host with an overdue heartbeat more time, once, because this host itself has stalled."""
         for member in self._conventionMembers.values():
             if member.registryValid.view(now).expired() and not member.is_pardoned:
                 member.is_pardoned = True
                 member.registryValid = ExpirationTimer(STALL_GRACE_PERIOD)
 
     def convention_inattention_delay(self, now: float) -> Any:
-        """Return how long the administrator may sleep."""
+        """Return the time until the next heartbeat must be sent or is overdue, to limit the admin's sleep."""
         ends = [member.registryValid.view(now) for member in self._conventionMembers.values()]
         return min([self._conventionRegistration.view(now), *ends])
 
@@ -166,10 +170,11 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
         )
 
     def _count_rejected_heartbeat(self, result: Any, heartbeat: TransmitIntent) -> None:
-        """Count a host's consecutive rejected heartbeats, and queue an update for the handlers if it refuses us.
+        """Count the heartbeats in a row that a host has rejected, and queue a notification from the threshold on.
 
-        Each further rejection is reported, because a handler may be new. So is the first heartbeat after the
-        rejections.
+        Every further rejection is notified too, because an actor may have subscribed since the last one. So is the
+
+        first heartbeat that is not rejected.
         """
         peer = heartbeat.targetAddr
         before = self._refusal_counts.get(str(peer), 0)

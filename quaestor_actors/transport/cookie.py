@@ -25,10 +25,10 @@ _NO_SPACE_ERRNOS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 def load_or_create_cookie(path: Path) -> bytes:
     """Return the cookie, creating a random one if neither its file nor its environment variable exists.
 
-    A file with an incomplete cookie counts as missing: a disk was full, or the machine lost its power. As soon as a
+    An incomplete file, as left by a full disk or a power failure, counts as missing. As soon as a
     process can have read a complete cookie, the file does not change any more, however many processes call this
-    function at once. If the disk has no space for the file, only the caller has the new cookie, and writes it when that
-    is possible.
+    function at once. If the disk has no space for the file, the new cookie is returned unsaved; the caller saves it
+    when that is possible.
 
     Raises:
         OperationError: the cookie cannot be used; the message names the file and the remedy.
@@ -47,7 +47,10 @@ def load_or_create_cookie(path: Path) -> bytes:
 
 
 def _is_cookie_file_complete(path: Path) -> bool:
-    """Return whether the path holds a complete cookie, or something else that the user must correct."""
+    """Return whether the cookie file must be left as it is, because it is neither missing nor incomplete.
+
+    The result is also True for a symbolic link or an unreadable file, which only the user may correct.
+    """
     try:
         return not is_cookie_incomplete(load_secret(path, UNCHECKED_FILE_RULES)) or path.is_symlink()
     except FileNotFoundError:

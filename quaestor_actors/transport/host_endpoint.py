@@ -16,12 +16,11 @@ from quaestor_actors.transport.settings import LOOPBACK, NetworkInterface
 from quaestor_actors.util import ports, running_code
 
 MAX_HOST_CLOCK_SKEW_S = 10.0
-"""The maximum difference between the clocks of two hosts, in seconds.
+"""The maximum tolerated difference between the clocks of two hosts, in seconds.
 
-NTP keeps them within milliseconds.
+NTP keeps clocks within milliseconds. The value also limits replay attacks: a recorded frame is accepted again only
 
-An attacker can replay a recorded frame only to an endpoint on the same address and port that has started since, and
-only within this time.
+within this time, and only by an endpoint that has started since on the same address and port.
 """
 
 COOKIE_FILE_NAME = "cookie"
@@ -101,7 +100,7 @@ class HostEndpoint:
 
 
 def build_host_endpoint(spec: ClusterSpec) -> HostEndpoint:
-    """Return the endpoint of the host that runs this specification, in the current environment.
+    """Return this host's address, port and cookie file, from the configuration and the environment.
 
     Raises:
         OperationError: the cluster has several hosts, and the specification does not name this one.

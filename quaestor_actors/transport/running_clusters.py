@@ -20,7 +20,10 @@ from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.transport import cookie
 
 DIRECTORY_RESTORE_TIMEOUT_S = 3.0
-"""The seconds within which a launcher restores its runtime directory. It checks every second."""
+"""The seconds to wait for a launcher to recreate its runtime directory after someone has deleted it.
+
+The launcher checks the directory every second.
+"""
 POLL_INTERVAL_S = 0.05
 
 
@@ -128,7 +131,7 @@ def format_command(command: str, base: Path, name: str) -> str:
 
 
 def format_launch_command(directory: Path) -> str:
-    """Return the command that launches a cluster again, as far as its record has the details."""
+    """Return the command line that starts a cluster again, with the `-c` and `--host` that it has recorded."""
     record = runtime_directory.read_system_record(directory)
     if record is None or record.configuration is None:
         return "quaestor cluster"
@@ -185,7 +188,7 @@ def find_orphans_by_directory(environ: Mapping[str, str], name: str | None) -> d
 
 
 def find_all_orphans(environ: Mapping[str, str]) -> dict[str, dict[int, str]]:
-    """Return the orphaned members of all clusters, like `find_orphans`, but quickly if every cluster runs."""
+    """Return the orphaned members of all clusters; skip the slow search if no cluster has stopped."""
     # A cluster may have a file for each of hundreds of agents.
     directories = {
         file.parents[1] for place in _list_base_directories(environ) for file in place.glob("*/agents/*.json")
@@ -308,7 +311,7 @@ def find_unreachable_clusters(base: Path, name: str | None = None) -> list[Unrea
 
 
 def _find_systems_without_record(base: Path, name: str | None) -> dict[Path, ProcessId]:
-    """Return the running actor systems whose runtime directory has no record of them."""
+    """Return the running actor systems whose process is not recorded in their runtime directory, by directory."""
     marked = process_locks.find_lock_holders(ProcessRole.ACTOR_SYSTEM)
     return {
         directory: marked[directory]

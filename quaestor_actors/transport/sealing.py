@@ -1,14 +1,18 @@
-"""Seals frames by encrypting and authenticating them with AES-GCM and a key from the cluster's cookie.
+"""Encrypts and authenticates ("seals") network frames with AES-GCM and a key derived from the cluster's cookie.
 
-Receivers unpickle only sealed frames.
+Receivers unpickle only frames that are sealed.
 
-A sealed frame is a version byte, a 12-byte random nonce, and the ciphertext with its tag. Inside are the kind, the
-sender, the sender's counter, the time, and the payload. The seal also authenticates the destination, so a frame that
-was recorded on its way to one actor is useless at another. Each receiver accepts each frame once, and refuses old ones.
+A sealed frame is a version byte, a 12-byte random nonce, and the ciphertext with its authentication tag. The
 
-Only the receiver's clock counts, and it never goes back. A sender may have another time, because its wall clock was set
-or it is on another host. Then the receiver answers with its own time (`FrameKind.LATE`), and the sender seals the
-message again.
+ciphertext holds the frame's kind, the sender, the sender's frame counter, a timestamp, and the payload. The
+
+destination is authenticated too, so a frame that an attacker records on its way to one actor is useless at another.
+
+Against replays, a receiver accepts each frame once, and refuses frames that are too old by its own clock, which never
+
+goes back. The sender's clock may differ, because it was set or is on another host. The receiver then answers with its
+
+own time (`FrameKind.LATE`), and the sender seals the message again with that time.
 """
 
 from __future__ import annotations
@@ -36,15 +40,15 @@ _FRAME_HEADER = struct.Struct(f">B{SENDER_ID_BYTES}sQd")
 OVERHEAD_BYTES = len(FRAME_FORMAT_VERSION) + NONCE_BYTES + _FRAME_HEADER.size + TAG_BYTES
 
 MAX_FRAME_AGE_S = 330.0
-"""The age in seconds above which a frame is refused.
+"""The age in seconds above which a receiver refuses a frame, to limit replays.
 
-Thespian resends the same bytes for up to five minutes.
+It exceeds five minutes, because Thespian resends the same bytes for that long.
 """
 
 CLOCK_SKEW_S = 1.0
 """The default tolerance, in seconds, for differences between a sender's and a receiver's clock.
 
-A sender's clock may be this far ahead, and a frame may have been sealed this long before the receiver started.
+A frame's timestamp may be this far in the receiver's future, or this long before the receiver started.
 """
 
 REPLAY_WINDOW = 4096
@@ -150,7 +154,7 @@ class _ReplayWindow:
         self.last_received_at = now
 
     def record_counter(self, counter: int) -> bool:
-        """Record a frame's counter, and return whether it has not been seen before."""
+        """Record a frame's sequence number; return True if it is new, and False if it may be a replay."""
         if counter > self.highest_counter:
             # A sender counts its frames for all receivers, so a new receiver may get a counter in the millions.
             ahead = min(counter - self.highest_counter, REPLAY_WINDOW)
@@ -167,7 +171,7 @@ class _ReplayWindow:
 class Sealer:
     """Encrypts the frames that one endpoint sends, and decrypts and verifies those that it receives.
 
-    Create it after the fork.
+    Create it in the process that uses it: a forked copy would share its sender id and frame counter.
     """
 
     def __init__(
@@ -175,7 +179,9 @@ class Sealer:
     ) -> None:
         """Derive the encryption key from the cookie.
 
-        `clock` returns seconds since the epoch, on which most senders agree from the start.
+        `clock` gives the timestamps of frames, in seconds since the epoch. Most senders' clocks agree on that time
+
+        without any adjustment.
         """
         key = HKDF(algorithm=SHA256(), length=32, salt=None, info=b"quaestor-actors frame key 1").derive(cookie)
         self._cipher = AESGCM(key)
@@ -214,7 +220,7 @@ class Sealer:
         return self.seal(FrameKind.LATE, late.tag, destination, at=self._clock())
 
     def learn_clock_offset(self, refusal: OpenedFrame, destination: bytes) -> None:
-        """Store a destination's clock offset from its `LATE` answer, to timestamp later frames by its clock."""
+        """Store how far a receiver's clock is from ours, as its `LATE` answer shows, to adjust later timestamps."""
         self._clock_offsets.pop(destination, None)
         if len(self._clock_offsets) >= MAX_CLOCK_OFFSETS:
             del self._clock_offsets[next(iter(self._clock_offsets))]

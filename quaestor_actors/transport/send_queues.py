@@ -1,7 +1,8 @@
-"""Per-target send queues that keep messages in order, by sending one message at a time to each target.
+"""Queues outgoing messages by receiver, and keeps them in order by sending one at a time to each receiver.
 
-The transport gets only the first message of each queue. Stock Thespian gives it all of them. Then the messages for one
-actor that hangs take all places, and no other actor gets any message.
+The transport gets only the first message of each queue. Unmodified Thespian gives it all messages. Those for one
+
+hanging actor then use up its limit of concurrent sends, and no other actor gets a message.
 """
 
 from __future__ import annotations
@@ -21,9 +22,9 @@ class SendQueues:
         self._queues: dict[Any, OrderedDict[Any, None]] = {}
         """The queue of each target. The inner dictionaries are ordered sets, oldest first."""
         self._targets: dict[Any, Any] = {}
-        """The original target of each queued message.
+        """The address to which each queued message was first sent, by message.
 
-        The transport changes the target of messages to dead actors.
+        It is kept here because Thespian overwrites the address in a message to a dead actor.
         """
 
     def add(self, intent: Any) -> bool:

@@ -39,7 +39,7 @@ class NetworkSettings:
     log_path: Path | None
     pid_path: Path | None
     launcher_pid: int | None
-    """The pid of the launcher with which the administrator exits, or None if it outlives the launcher."""
+    """The pid of the launcher whose exit also ends the actor system, or None if that keeps running."""
     on_admin_start: Callable[[], bool] | None
     interface: NetworkInterface
 

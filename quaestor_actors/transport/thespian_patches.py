@@ -1,7 +1,8 @@
-"""Monkey patches for the parts of Thespian that no subclass can replace, each with its reason.
+"""Monkey-patches the parts of the actor library Thespian that a subclass cannot override.
 
-`transport` applies the patches when it is imported. Two others are elsewhere: `convention.install` replaces Thespian's
-convention on clusters of several hosts, and this package's `__init__` imports Thespian without its name lookups.
+Importing the module `transport` applies these patches. Two more are in other modules: `convention.install` replaces
+
+Thespian's tracking of hosts, and this package's `__init__` keeps Thespian from making DNS lookups at import.
 """
 
 from __future__ import annotations

@@ -1,10 +1,12 @@
-"""A hardened version of Thespian's TCP transport.
+"""Carries actors' messages over TCP, with a hardened subclass of Thespian's transport.
 
-It binds one address, and unpickles only frames that were sealed with the cookie.
+It listens on one address, and unpickles only frames that were encrypted with the cluster's cookie. Thespian's own
 
-The stock transport listens on all interfaces, unpickles every byte it gets, dies of a negative length and of a flood of
-half-open connections, and lets actors outlive their parents. `thespian_patches` has the differences that a subclass
-cannot make.
+transport listens on all interfaces, unpickles whatever it receives, crashes on a negative length or a flood of
+
+half-open connections, and lets actors outlive their parents. Changes that a subclass cannot make are in
+
+`thespian_patches`.
 """
 
 from __future__ import annotations
@@ -39,35 +41,35 @@ MAX_UNFINISHED_CONNECTIONS = 64
 """The limit of connections that have not delivered a complete frame. Beyond it, the oldest is closed."""
 
 REMOTE_SEND_TIMEOUT = timedelta(seconds=3)
-"""The time for which a message to another host may be pending and block later messages.
+"""The time after which an undelivered message to another host fails, so that it stops blocking later ones.
 
-On this host, Thespian's five minutes apply.
+The sender waits no longer than this for an answer, and a host that is silent for this time counts as lost.
 
-The sender waits for an answer, and no longer than that. A host that is silent for that long is lost.
+Messages within this host keep Thespian's timeout of five minutes.
 """
 
 REJECTION_LOG_INTERVAL_S = 1.0
 
 MAX_PEER_VERSIONS = 1000
-"""The maximum number of other endpoints whose protocol version an endpoint remembers.
+"""The maximum number of other endpoints whose protocol version this endpoint remembers.
 
-All other endpoints get messages of version 1.
+An endpoint whose version is forgotten gets its messages in protocol version 1.
 """
 
 FIRST_RETRY_DELAY = timedelta(milliseconds=10)
 """The delay before the first retry of a failed send.
 
-Two peers that connect to each other at the same moment may both close their connections. All later messages to the same
-target wait, too.
+It is short because later messages to the same target wait too, and because a send can fail by chance: two
+
+endpoints that connect to each other at the same moment may both close their connections.
 """
 
 RETRY_DELAY_STEP = timedelta(milliseconds=250)
-"""The step by which the delay grows between later retries of a failed send.
+"""The amount by which the delay grows from one retry of a failed send to the next.
 
-The delay is twice this before the second retry, three times before the third, and so on.
+The delay is twice this before the second retry, three times before the third, and so on. Thespian gives up after
 
-Stock gives up after 21 retries. So a peer that closes every connection, as in a flood of foreign ones, is tried for a
-minute.
+21 retries. So a receiver that closes every connection, as it does when it is flooded, is tried for a minute.
 """
 
 _NAME_SEPARATOR = b" "
@@ -84,7 +86,7 @@ thespian_patches.apply_patches()
 
 
 def _format_endpoint_name(address: ActorAddress) -> bytes:
-    """Return the name of an endpoint, with which frames for it are authenticated."""
+    """Return an endpoint's name, `host:port` in bytes, which is authenticated in every frame sent to it."""
     host, port = address.addressDetails.sockname[:2]
     return f"{host}:{port}".encode()
 
@@ -130,9 +132,9 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
                 each.close()
 
     def abort_run(self, drain: Any = False) -> None:  # noqa: FBT002 - Thespian's signature
-        """End the run loop, and stop watching descriptors while the last messages are sent.
+        """End the transport's event loop, and stop watching file descriptors while the last messages are sent.
 
-        No handler reads the descriptors any more, so a readable one would keep the loop busy until then.
+        Nothing reads the watched descriptors any more, so a readable one would make the loop spin.
         """
         self.set_watch([])
         super().abort_run(drain)
@@ -234,7 +236,7 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
             del self._peer_versions[next(iter(self._peer_versions))]
 
     def _refuse_late_frame(self, connection: Any, late: LateFrameError) -> None:
-        """Answer a frame with an out-of-range timestamp by asking its sender to resend it by this clock."""
+        """Reject a frame whose timestamp is out of range, and send back our time so that it can be resent."""
         name, _, _ = late.payload.partition(_NAME_SEPARATOR)
         log.info("a message from %s is not fresh by this clock: asked for it again", name.decode(errors="replace"))
         self._send_answer(connection, self._sealer.seal_late_answer(late, name))
@@ -264,9 +266,9 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
     def new_socket(self, make: Any, *args: Any, **kwargs: Any) -> Any:
         """Create a socket that, in a multi-host cluster, connects from this host's configured address.
 
-        The other hosts accept that address.
+        Other hosts accept connections from that address. On a machine with several addresses, the kernel might
 
-        The kernel would choose by its routes, and a machine may have several addresses.
+        otherwise choose a different one.
         """
         made = super().new_socket(make, *args, **kwargs)
         if make is socket.socket and self._allowed_networks:
@@ -315,7 +317,7 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
                 self.run_time = intent.expiration()
 
     def deadAddress(self, addressManager: Any, childAddr: Any) -> None:  # noqa: N802, N803 - Thespian's names
-        """Fail all messages to an actor that has ended, because another actor may get its port."""
+        """Fail the pending messages to an actor that has ended, so that no new actor on its port gets them."""
         self._finished_intents += [
             (intent, SendStatus.DeadTarget) for intent in self._queues.list_waiting_for_target(childAddr)
         ]
@@ -348,9 +350,9 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
         return bool(self._nextTransmitStep(intent))
 
     def _open_answer(self, intent: Any, frame: bytes) -> OpenedFrame | None:
-        """Decrypt and return the answer to a sent message, or None if the frame is the peer's own message.
+        """Decrypt the frame that arrived after a send, and return it if it is the answer (ACK, NAK or LATE).
 
-        Such a message is delivered.
+        If it is an ordinary message from the other endpoint instead, deliver it and return None.
         """
         try:
             opened = self._sealer.open(frame, self._name, awaited_tag=intent.serMsg[-TAG_BYTES:])
@@ -363,9 +365,9 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
         return None
 
     def _nextTransmitStep(self, intent: Any) -> Any:  # noqa: N802 - Thespian's name
-        """Run one step of a transmission, and fail the transmission if the step raises.
+        """Run one step of sending a message, and mark the send as failed if the step raises an exception.
 
-        Stock Thespian would lose the transmission and its slot.
+        Unmodified Thespian would lose track of the send, which would count towards its limit of concurrent sends.
         """
         try:
             return getattr(self, f"_next_XMIT_{intent.stage}")(intent)
@@ -386,7 +388,7 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
 def _unpickle_message(payload: bytes) -> tuple[ActorAddress, Any, int]:
     """Unpickle an authentic frame into its sender, its message, and the sender's newest protocol version.
 
-    This is the only place that unpickles, and it gets nothing but opened frames.
+    This is the only place that unpickles, and it gets only frames that were decrypted and verified.
 
     Raises:
         RejectedFrameError: this process cannot build the message, for instance because its sender runs another version.
@@ -401,11 +403,11 @@ def _unpickle_message(payload: bytes) -> tuple[ActorAddress, Any, int]:
 
 
 def shorten_retry_delay(intent: Any) -> None:
-    """Make the next retry of a message use this module's short delays instead of Thespian's long pause.
+    """Make the next retry of a message use this module's short delays instead of Thespian's 35 seconds.
 
-    A peer that dies between the connection and the message leaves a connection that is reset, not refused. Stock waits
-    35 s before it checks again, and the sender waits with it. The next connection clears this up: it is refused if the
-    peer is dead, and works if not.
+    Thespian waits that long when a connection is reset, which happens if the receiver dies just after accepting it.
+
+    A quick retry spares the sender that wait: the new connection is refused if the receiver is dead, and works if not.
     """
     intent.transmit_retry_period = RETRY_DELAY_STEP if intent._attempts else FIRST_RETRY_DELAY  # noqa: SLF001 - no public way
     if hasattr(intent, "_pauseUntil"):

@@ -1,7 +1,8 @@
-"""Pickles messages for the network, with a stable wire name for each class that hosts and commands share.
+"""Pickles messages for the network, naming each class by a fixed "wire name" instead of its import path.
 
-So a class may be moved or renamed, and hosts of different versions still understand each other. Version 1 sent the
-module of each class instead. Processes of version 1, and those whose version is not known yet, still get that.
+So a class may be moved or renamed, and hosts of different versions still understand each other. Version 1 of the
+
+protocol used import paths. These are still sent to receivers of version 1, and to those of an unknown version.
 """
 
 from __future__ import annotations
@@ -91,11 +92,9 @@ WIRE_CLASSES = {
     "XdsClientsRequest": ("actors.messages.operator:XdsClientsRequest", ""),
     "restored": ("core.wire_message:rebuild_message", "core.crossing"),
 }
-"""The current import path and the version 1 module of each shared class, by its wire name.
+"""The classes that processes exchange, as `wire name: (current import path, module in protocol version 1)`.
 
-The module is empty if version 1 did not have the class.
-
-When a class is moved or renamed, only the first column changes.
+The module is empty if version 1 did not have the class. When a class is moved or renamed, update only its import path.
 """
 
 _WIRE_NAMES_BY_PATH = {PACKAGE_PREFIX + place: name for name, (place, _) in WIRE_CLASSES.items()}
@@ -106,18 +105,18 @@ _CLASSES_NOT_IN_V1: frozenset[str | None] = frozenset(name for name, (_, module)
 """The wire names of the classes that protocol version 1 does not have."""
 
 _V1_ENUMS_READ_AS_TEXT = frozenset({f"{PACKAGE_PREFIX}core.live_entry:Standing"})
-"""The enumerations of protocol version 1 whose members are now read as plain strings."""
+"""The import paths of enums that protocol version 1 sends, and whose values are now unpickled as strings."""
 
 UNKNOWN_VERSION = 0
-"""The placeholder protocol version of a receiver that has sent nothing yet.
+"""The placeholder for the protocol version of a receiver that has sent us nothing yet.
 
-Such a receiver gets the names of version 1, and every part of a message.
+Messages to it name classes as version 1 does, but keep the objects that only later versions know.
 """
 
 _V1_LAST_BYTE = pickle.STOP[0]
-"""The last byte of every message of protocol version 1.
+"""The last byte of every message of protocol version 1, by which such a message is recognised.
 
-Later messages end with the newest version that the sender understands.
+In later versions, the last byte is the newest version that the sender understands.
 """
 
 
@@ -144,12 +143,13 @@ def loads(payload: bytes) -> tuple[Any, int]:
 
 
 class _Pickler(pickle.Pickler):
-    """A pickler that writes shared classes by their wire names, in a form that protocol version 1 can read.
+    """A pickler that writes classes by their wire names, in a form that receivers of protocol version 1 can read too.
 
-    It writes a class as a call of `pkgutil.resolve_name`. Version 1 makes that call, and later versions use the table.
+    A class is pickled as a call of `pkgutil.resolve_name`. A receiver of version 1 really makes that call, while newer
 
-    In the same way, a member of an enumeration that version 1 does not have is a call of `posixpath.basename`. From
-    that, version 1 gets the value as a text, and later versions get the member.
+    ones look the name up in `WIRE_CLASSES`. Likewise, a value of an enum that version 1 lacks is pickled as a call of
+
+    `posixpath.basename`, which gives version 1 a plain string, and newer receivers the enum value.
     """
 
     def __init__(self, file: BytesIO, version: int) -> None:

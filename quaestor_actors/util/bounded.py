@@ -1,11 +1,12 @@
 """Runs file system and name service calls with a timeout, so that a dead server cannot block.
 
 A dead file server or name service blocks its callers for hours, and no signal interrupts them. So a process that serves
-many agents makes each such call on another thread. If the call is late, the caller gets an `UnresponsiveError` and
-continues. The call keeps running, and until it returns, further calls on its subject and below it fail at once.
+many agents makes each such call on another thread. After the timeout, the caller gets an `UnresponsiveError` and
+continues. The call itself keeps running. Until it returns, further calls for the same service, or for the same path or
+one below it, fail at once.
 
-Calls on the root file system are made directly. Nothing works without that one, and on a busy machine each change of
-threads costs milliseconds.
+Calls on the root file system are made directly, without a timeout. Nothing works without that file system anyway, and
+on a busy machine each switch of threads costs milliseconds.
 """
 
 from __future__ import annotations
@@ -83,7 +84,7 @@ class BackgroundCall(Generic[Result]):
     def __init__(self, function: Callable[..., Result], *arguments: Any) -> None:
         """Start the function on a worker thread.
 
-        If no thread can be started, the call is complete when this returns.
+        If no thread can be started, the function runs on the caller's thread instead, before this returns.
         """
         self.function_and_arguments = (function, arguments)
         self.thread_id: int | None = None
@@ -115,7 +116,7 @@ class BackgroundCall(Generic[Result]):
         callback()
 
     def abandon(self, release: Callable[[Result], object]) -> None:
-        """Give up the call, and have `release` dispose of its result when it arrives."""
+        """Stop waiting for the call, and pass its eventual result to the cleanup function `release`."""
 
         def release_result() -> None:
             # Nobody is left to be told that the call, or the release, has failed.
@@ -153,7 +154,8 @@ class BackgroundCall(Generic[Result]):
 class _WorkerPool:
     """The pool of threads that run background calls.
 
-    No thread ever exits, because a member may have asked for a signal when its parent thread does.
+    Its threads never exit. They also start members, and a member that has set a parent-death signal (PR_SET_PDEATHSIG)
+    would get that signal when the thread that started it exits.
     """
 
     def __init__(self) -> None:
@@ -201,17 +203,19 @@ class _TimedOutCall:
         )
 
     def is_outdated(self, mounts: frozenset[str], now: float) -> bool:
-        """Return whether this timed-out call can be forgotten.
+        """Return whether this timed-out call no longer needs to be tracked.
 
-        That is so if its result is old, or if it may wait for ever, for a file system that was unmounted.
+        That is so if it ended more than `LATE_RESULT_TTL_S` ago. It is also so if it still hangs but a remote file
+        system has since been unmounted, because the call may then never end.
         """
         ended_at = self.call.ended_at
         return not self._remote_mount_ids <= mounts if ended_at is None else now >= ended_at + LATE_RESULT_TTL_S
 
     def retry(self, now: float) -> None:
-        """Start a hanging read again, after delays that double, because a link may lead elsewhere by now.
+        """Start a read again if it still hangs and its retry delay has passed. The delay doubles each time.
 
-        A write is never repeated, because writes must not overlap.
+        A retry may succeed because a symlink in the path may lead elsewhere by now. A write is never repeated, because
+        writes must not overlap.
         """
         if self.is_read and self.call.ended_at is None and now >= self._retry_at:
             function, arguments = self.call.function_and_arguments
@@ -269,9 +273,10 @@ class _TimedOutCallTracker:
         raise UnresponsiveError(subject)
 
     def _find_late_result(self, subject: str, request: object) -> tuple[BackgroundCall[Any] | None, bool]:
-        """Return the last identical call that ended after its timeout, and whether a new call must fail.
+        """Check the timed-out calls before a new call is made, and return two things.
 
-        A new call must fail while an earlier one on the same subject still hangs.
+        The first is the last identical call that has finished after its timeout, or None. The second is whether the new
+        call must fail at once, because an earlier call for the same path or service still hangs.
         """
         if not self._timed_out_calls:
             return None, False
@@ -305,7 +310,8 @@ class _TimedOutCallTracker:
     def _wait_for_call(self, subject: str, call: BackgroundCall[Any], *, uses_full_timeout: bool) -> bool:
         """Wait for a background call, and return whether it has ended in time.
 
-        Time in which it works, or waits for a CPU, is no reason to give up.
+        The wait continues beyond the timeout as long as the call's thread is running or waiting for a CPU, rather than
+        blocked.
         """
         least_s = self.max_timeout_s * _MIN_TIMEOUT_FRACTION
         timeout_s = self.get_timeout_s() if uses_full_timeout else least_s
@@ -327,9 +333,10 @@ class _TimedOutCallTracker:
             self._timed_out_calls.append(late)
 
     def _forget_timed_out_calls(self, subject: str, request: object = None) -> None:
-        """Forget the timed-out calls on a path or service that are identical to a request.
+        """Stop tracking some of the timed-out calls for a path or service.
 
-        Without a request, forget the timed-out writes.
+        If `request` (a function and its arguments) is given, these are the identical calls. Otherwise they are all
+        writes.
         """
         if self._timed_out_calls:
             with self._lock:
@@ -356,7 +363,7 @@ class _TimedOutCallTracker:
 def probe_file_system(path: str) -> None:
     """Query the file system of a path, and block until it answers.
 
-    Unlike stat(2), this is never answered from the kernel's cache.
+    It uses statvfs, which unlike stat(2) is never answered from the kernel's cache.
 
     Raises:
         UnresponsiveError: its server is gone. To `glob` and `os.path`, the path then looks missing.
@@ -374,7 +381,8 @@ def probe_file_system(path: str) -> None:
 def read_with_timeout(subject: CallSubject, function: Callable[..., Result], *arguments: Any) -> Result:
     """Call a function that changes nothing, with a timeout, and return its result.
 
-    While its subject is slow, that is the result of an equal call within the last `LATE_RESULT_TTL_S`.
+    If the call times out, but an identical call has finished late within `LATE_RESULT_TTL_S`, that call's result is
+    returned instead.
 
     Raises:
         UnresponsiveError: there is no result yet.
@@ -392,7 +400,8 @@ def write_with_timeout(
 ) -> Result:
     """Call a function that changes something, with a timeout, and return its result.
 
-    A result that arrives after the timeout is returned by the next identical call.
+    If the function finishes only after the timeout, the next identical call returns that result instead of running it
+    again.
 
     Args:
         subject: what the function touches.
@@ -425,7 +434,7 @@ def has_hanging_calls() -> bool:
 def set_max_timeout(seconds: float) -> None:
     """Set a longer timeout for this process's file system and name service calls.
 
-    This is for a process on which no agent depends.
+    Use this only in a process that can afford to wait, because no agent depends on it.
     """
     _call_tracker.max_timeout_s = seconds
 

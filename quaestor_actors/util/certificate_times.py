@@ -11,7 +11,8 @@ from quaestor_actors.util.secret_file import UNCHECKED_FILE_RULES, load_secret
 _last_validity_by_file: dict[str, tuple[datetime, datetime]] = {}
 """The last validity period that was read from each certificate file.
 
-That certificate stays in use while its file does not answer.
+It is returned while the file's file system does not answer, because the certificate that was last read then stays in
+use.
 """
 
 

@@ -1,6 +1,7 @@
-"""Resolves directory paths and their symlinks, so that a retargeted link does not affect a cluster.
+"""Resolves directory paths and their symlinks, so that a running cluster keeps its directories.
 
-The names stay valid while the cluster runs.
+A deployment may point a symlink such as `current` at a new release. These functions record the original targets, so
+that the cluster's paths stay valid.
 """
 
 from __future__ import annotations
@@ -16,9 +17,9 @@ from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.bounded import UnresponsiveError
 
 _CWD_DESCRIPTION = "the current directory"
-"""The words that stand for the current directory, in place of a path, in calls with a timeout.
+"""The label that identifies the current directory in `util.bounded` calls, in place of its path.
 
-After `umount -l` it has no path, and even to ask for one waits for its file system.
+The path cannot be used: after `umount -l` the directory has none, and even asking for it may hang on the file system.
 """
 
 _remembered_cwd: tuple[str, os.stat_result] | None = None
@@ -27,7 +28,8 @@ _remembered_cwd: tuple[str, os.stat_result] | None = None
 def find_current_directory() -> Path:
     """Return the current directory as the shell names it in `PWD`, which may lead through symlinks.
 
-    Without a name from the shell this is the system's name. A directory that was removed has only the shell's.
+    If `PWD` is unset or wrong, return the path that the kernel reports. If the directory was removed, the kernel
+    reports none, and `PWD` is returned after all.
     """
     named = os.environ.get("PWD", "")
     is_plain = named.startswith(os.sep) and os.path.normpath(named) == named
@@ -49,9 +51,8 @@ def _is_current_directory(named: str) -> bool:
 def build_stable_path(directory: Path) -> Path:
     """Return a directory's absolute path without `..`, keeping its symlinks where possible.
 
-    Only the links that have `..` after them are followed.
-
-    `..` after a link means the directory above the link's target, as for the system.
+    Only a symlink that is followed by `..` is resolved, because to the kernel that means the parent of the link's
+    target.
     """
     path = Path(os.sep)
     for part in (find_current_directory() / directory).parts[1:]:
@@ -101,11 +102,11 @@ def substitute_link_targets(text: str, links: Mapping[str, str]) -> str:
 
 
 def find_release_directory(directory: Path, *named: str | None, links: Mapping[str, str]) -> str | None:
-    """Return the real directory of the deployed release to which a configuration belongs.
+    """Return the real directory of the deployed application version that a configuration belongs to.
 
-    That is the target of the link that leads both to the configuration and to a path that it names.
+    That is the target of a symlink, such as `current`, above both the configuration and a path that it names.
 
-    None: there is no such link.
+    The result is None if there is no such link.
 
     Args:
         directory: the directory of the configuration, from `build_stable_path`.
@@ -119,9 +120,9 @@ def find_release_directory(directory: Path, *named: str | None, links: Mapping[s
 
 
 def resolve_release_directory(directory: str | None, release: str | None) -> str | None:
-    """Return the release directory if it still exists, and otherwise the directory with its symlinks.
+    """Return `release`, the real directory of a deployed version, if it still exists; else `directory`.
 
-    Those links then lead to the current release.
+    `directory` still contains its symlinks, so it leads to the version that is deployed now.
     """
     return release if release is not None and paths.is_directory(release) else directory
 

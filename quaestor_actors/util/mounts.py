@@ -27,7 +27,7 @@ class _MountTable:
     """The mounts of this process; see proc_pid_mountinfo(5)."""
 
     non_root_mount_points: frozenset[str]
-    """The mount points of the file systems that may hang while the root file system works."""
+    """The mount points of all file systems except the root file system and those in memory. They may hang."""
     remote_mount_points: frozenset[str]
     """The mount points of the file systems that another machine or process serves."""
     remote_mount_ids: frozenset[str]

@@ -13,7 +13,7 @@ from quaestor_actors.util import bounded
 def make_absolute(path: os.PathLike[str] | str) -> str:
     """Return an absolute path without `..`, leaving its symlinks unresolved.
 
-    Their targets may change later.
+    The symlinks are kept because they may be pointed at other targets later.
     """
     return os.path.abspath(path)  # noqa: PTH100 - resolve() follows links
 
@@ -42,7 +42,7 @@ def exists(path: os.PathLike[str] | str) -> bool:
 def seems_to_exist(path: os.PathLike[str] | str) -> bool:
     """Return whether a path exists, assuming that it does if its file system does not answer.
 
-    Whoever uses the file then reports that.
+    The hanging file system is then reported by the code that later uses the file.
     """
     try:
         return exists(path)
@@ -58,9 +58,8 @@ def resolve_symlinks(path: os.PathLike[str] | str) -> str:
 def open_regular_file(path: os.PathLike[str] | str) -> BinaryIO:
     """Open a regular file for reading.
 
-    A pipe or a device of that name counts as missing, because reading it might block.
-
-    It waits for the file system without a limit.
+    A pipe or a device at the path counts as missing, because reading it might block. Unlike most functions of this
+    module, this one has no timeout.
     """
     mode = os.stat(path).st_mode  # noqa: PTH116 - a text
     if not S_ISREG(mode) and not S_ISDIR(mode):
@@ -74,9 +73,10 @@ def require_responsive(path: os.PathLike[str] | str) -> None:
 
 
 def describe_glob_subject(pattern: str) -> str:
-    """Return the text that names a glob pattern in a call with a timeout, and in its error.
+    """Return the label under which `util.bounded` tracks the search for a glob pattern's matches.
 
-    A pattern with wildcards is not treated as a path, because its matches may be on any file system.
+    The label also appears in the timeout error. It is the pattern itself if that is a plain path. With wildcards it is
+    a description instead, because the matches may be on any file system.
     """
     return f"the pattern {pattern}" if any(each in pattern for each in "*?[") else pattern
 

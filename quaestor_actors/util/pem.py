@@ -132,7 +132,7 @@ def parse_certificate_with_key(chain: bytes, key: bytes) -> CertificateWithKey:
 
 
 def allows_digital_signature(leaf: x509.Certificate) -> bool:
-    """Return whether a certificate allows digital signatures, which begin every TLS connection today."""
+    """Return whether a certificate's `keyUsage` allows digital signatures, which modern TLS handshakes need."""
     try:
         return leaf.extensions.get_extension_for_class(x509.KeyUsage).value.digital_signature
     except (x509.ExtensionNotFound, x509.DuplicateExtension, ValueError):

@@ -1,4 +1,4 @@
-"""TCP ports of this machine: the addresses of a host name, whether a port is free, and which process uses it."""
+"""Checks whether TCP ports of this machine are free, finds free ones, and finds the process that uses one."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def resolve_addresses(host_name: str) -> list[tuple[int, str]]:
 def _resolve_with_timeout(host_name: str) -> list[tuple[int, str]]:
     """Resolve a host name to its addresses, and raise an OSError if that takes too long.
 
-    Other agents wait meanwhile.
+    The timeout is needed because the other agents of this process are not served during the lookup.
     """
     if host_name.casefold() == "localhost" or _IP_LITERAL.fullmatch(host_name):
         return resolve_addresses(host_name)

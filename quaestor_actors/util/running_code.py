@@ -1,10 +1,8 @@
 """Keeps a copy of quaestor's own files, so that a running process survives an upgrade on disk.
 
-The copy has the files as they were at the start, for a process that runs for months.
-
-Such a process imports many modules only when it needs them, and starts others as programs. pip may have replaced or
-removed their files by then. Where a file has changed, the process and its forks use the copy, so all their code is of
-one version.
+A process may run for months. It imports many modules only when it needs them, and starts others as programs, and by
+then pip may have replaced or removed their files. So it copies the package's files when it starts. If a file has
+changed since, the process and its forks use the copy, so that all their code is of one version.
 """
 
 from __future__ import annotations
@@ -178,9 +176,10 @@ def read_files(directory: str) -> dict[str, bytes]:
 
 
 def build_module_command(module: str) -> list[str]:
-    """Return the command that runs a module as a program, in the version of this process.
+    """Return the command that runs a quaestor module as a program, with the same code version as this process.
 
-    The program does not import from its current directory. It must finish its imports before this process ends.
+    The program does not import from its current directory. After an upgrade it imports from an archive in this
+    process's memory, so it must finish its imports before this process ends.
     """
     if (copy := _find_package_copy()) is not None and copy.installation.is_replaced():
         # Without memory or descriptors for the archive, the installed version is the best that there is.

@@ -1,6 +1,7 @@
-"""Reads files with secrets, and checks the owner, the mode and the links of exactly the file that it reads.
+"""Reads files with secrets, after checking their owner, mode and symlinks.
 
-It opens only regular files, so a FIFO or a device neither blocks it nor notices it.
+The checks and the read use the same descriptor, so the file cannot be swapped in between. Only regular files are
+opened, so a FIFO or a device at the path can neither block the read nor be affected by it.
 """
 
 from __future__ import annotations
@@ -25,14 +26,14 @@ _MAX_LINKS: Final = 40
 
 
 class SecretFileFlaw(Flag):
-    """A way in which a secret file's owner, mode or type is less safe than a private regular file.
+    """A weakness in the owner, mode or links of a file with secrets.
 
-    The standard is a regular file of this user with mode 600.
+    A file has no flaw if it is a regular file that belongs to this user and has the mode 600.
     """
 
     NONE = 0
     LINK = auto()
-    """The path is a symlink that belongs to this user or to root."""
+    """The flaw that the path is a symlink, though a trusted one: it belongs to this user or to root."""
     FOREIGN_LINK = auto()
     ROOT_OWNER = auto()
     FOREIGN_OWNER = auto()
@@ -82,7 +83,7 @@ These files keep working unless another user controls their content.
 ENV_FILE_RULES: Final = SecretFileRules(refused_flaws=~_LINK_FLAWS, allowed_flaws=SecretFileFlaw.LINK)
 """The permission rules for an `envFile`.
 
-It may be a link, because releases usually link to a shared file.
+The file may be a symlink, because deployments usually link each version's directory to one shared file.
 """
 PASSWORD_FILE_RULES: Final = SecretFileRules(
     refused_flaws=_SHARED_ACCESS_FLAWS, allowed_flaws=SecretFileFlaw.NO_OWNER_READ
@@ -101,9 +102,10 @@ PRIVATE_KEY_FILE_RULES: Final = SecretFileRules(
         | SecretFileFlaw.PUBLIC_WRITE
     )
 )
-"""The permission rules for the file of a private key.
+"""The permission rules for the file of a private key, which tolerate symlinks and shared access.
 
-certbot and Kubernetes renew keys behind links. systemd and Debian share root's keys by an ACL or a group.
+Symlinks are allowed because certbot and Kubernetes renew keys behind them. Root as the owner and group access are
+allowed because systemd and Debian share root's keys through an ACL or a group.
 """
 UNCHECKED_FILE_RULES: Final = SecretFileRules(allowed_flaws=_ALL_FLAWS)
 """The permission rules that allow every flaw, for files that need no protection by quaestor.

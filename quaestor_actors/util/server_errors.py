@@ -1,4 +1,4 @@
-"""The status codes that count as failures of a server, and not of its caller."""
+"""Defines which gRPC status codes count as failures of the server, rather than errors of its caller."""
 
 from __future__ import annotations
 

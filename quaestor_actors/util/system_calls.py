@@ -1,9 +1,10 @@
-"""The system calls of Linux that some builds of Python leave out.
+"""Provides Linux system calls that some builds of Python leave out.
 
-A Python has only the calls that the headers knew where it was built. Those of conda-forge and uv are built against old
-headers, so that they run everywhere. For them, these functions call the C library.
+Python has only the calls that were in the system headers when it was built, and the builds of conda-forge and uv use
+old headers so that they run everywhere. With such a build, these functions call the C library instead.
 
-`cli.handover` imports this module, so it loads ctypes only where that is needed.
+ctypes is imported only when it is needed, because `cli.handover` imports this module, and loading ctypes takes
+milliseconds.
 """
 
 from __future__ import annotations
@@ -85,7 +86,7 @@ def _create_memfd(name: str, flags: int) -> int:
 
 
 def _call_libc(function: str, *arguments: int | bytes) -> int:
-    """Call a function of the C library that returns -1 and sets errno when it fails.
+    """Call a function of the C library by name, and raise an OSError from errno if it returns -1.
 
     Raises:
         AttributeError: the library has no such function.

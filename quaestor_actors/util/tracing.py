@@ -56,9 +56,8 @@ def add_trace_metadata(metadata: Metadata | None) -> Metadata | None:
 def bypass_interceptors() -> AbstractContextManager[None]:
     """Return a context in which gRPC calls skip OpenTelemetry's interceptor, and so get no span.
 
-    Use it to begin a call with a stream of responses.
-
-    That interceptor returns a generator, which can neither be cancelled nor asked for its status.
+    Use it to start a call that streams its responses. The interceptor would wrap such a call in a generator, which can
+    neither be cancelled nor asked for the call's status.
     """
     if _INSTRUMENTATION_MODULE not in sys.modules:
         return nullcontext()

@@ -1,6 +1,6 @@
-"""The types of the JSON documents that only the HTTP API writes. docs/schemas explains their fields.
+"""The TypedDicts for the JSON documents that only the HTTP API writes. docs/schemas explains their fields.
 
-Import this module only under `TYPE_CHECKING`, like `operations.views.documents`.
+Only type checkers need this module, so import it under `TYPE_CHECKING`.
 """
 
 from __future__ import annotations

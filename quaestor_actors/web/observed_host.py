@@ -10,13 +10,18 @@ from quaestor_actors.actors.messages.view import MemberView, TreeView
 
 
 class ObservedHost:
-    """The latest status and measurements of a host, versioned for incremental updates.
+    """The latest status and resource usage of a host, stored so that subscribers can fetch only what is new.
 
-    Changes are numbered, so a subscriber gets only those after its last reply.
+    Each change gets the next version number. A subscriber sends the last version that it has seen, and gets the parts
+
+    with a higher one.
     """
 
     def __init__(self, observer: str) -> None:
-        """Create an empty host state. `observer` is an id that is unique to this process."""
+        """Create an empty host state.
+
+        `observer` is an id that is unique to this process. A subscriber that sends another id gets the whole state.
+        """
         self._observer_id = observer
         self._latest_change_number = 0
         self._tree_without_members: TreeView | None = None
@@ -59,7 +64,7 @@ class ObservedHost:
             self._host_facts, self._host_facts_change_number = host_facts, self._increment_change_number()
 
     def build_incremental_reply(self, request: ObservationRequest) -> ObservationReply | None:
-        """Return a reply with the changes since the subscriber's last reply, or None if there are none."""
+        """Return a reply with all that changed after the version in a subscriber's request, or None if nothing did."""
         known = request.number if request.observer == self._observer_id else -1
         if self._tree_without_members is None or known == self._latest_change_number:
             return None

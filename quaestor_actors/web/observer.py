@@ -1,9 +1,10 @@
-"""Monitors this host's members and resource usage, and sends updates to subscribers.
+"""Monitors this host's members and resource usage for the web dashboard, as a part of the `api` actor.
 
-The observer is a part of the API's actor.
+The subscribers are the API servers, on any host, that have a dashboard open. They long-poll: each request waits
 
-A subscriber is the API of any host on which a page is open. Its request waits here until there is an update, so it
-learns of a crash at once, without polling. Without subscribers the observer only writes the usage of the last hour.
+here until something changes, so a crash is shown at once. While there are no subscribers, the observer only
+
+records the members' resource usage, of which the last hour is kept.
 """
 
 from __future__ import annotations
@@ -108,7 +109,13 @@ class HostObserver:
         return True
 
     def wake(self, key: str) -> None:
-        """Handle a timer by refreshing the supervision tree, or by starting or timing out a measurement."""
+        """Handle one of the observer's two timers.
+
+        The timer `refresh` requests the supervision tree again. The other timer starts a usage measurement, or finishes
+        a
+
+        measurement for which the balancer's loads have not arrived in time.
+        """
         if key == "refresh":
             self._refresh_tree()
         elif self._is_waiting_for_loads:

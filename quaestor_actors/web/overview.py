@@ -1,7 +1,8 @@
-"""Pure functions that build the cluster overview for the web dashboard, and diff two overviews.
+"""Pure functions that build the cluster overview for the web dashboard, and compute the diff of two overviews.
 
-docs/schemas/overview.json describes it. No member has a duration in it, so the entry of an unchanged member never
-changes.
+docs/schemas/overview.json describes the overview. Its member entries hold timestamps instead of durations, so an
+
+entry stays the same, and out of the diff, for as long as its member does not change.
 """
 
 from __future__ import annotations
@@ -84,9 +85,9 @@ _FAILED_CONFIG_OUTCOMES = frozenset({ConfigurationOutcome.ROLLED_BACK, Configura
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostObservation:
-    """The latest status and measurements received from one host.
+    """The latest status and resource usage received from one host.
 
-    A host without an observer has only its view.
+    Only the status is set for a host that runs no `HostObserver` or does not answer.
     """
 
     view: HostView
@@ -108,7 +109,7 @@ class HostOverview:
 
 
 def has_same_host_status(before: HostObservation, after: HostObservation) -> bool:
-    """Return whether two updates from a host differ at most in their measurements."""
+    """Return whether two snapshots of a host have the same status, ignoring their resource usage."""
     old, new = before.view, after.view
     is_same = old.tree is new.tree and before.host_facts is after.host_facts
     return is_same and (old.is_current, old.state) == (new.is_current, new.state)
@@ -230,9 +231,9 @@ def _build_member_entries(view: HostView, now: float, before: HostOverview | Non
 
 
 def _find_unchanged_member_entries(view: HostView, before: HostOverview) -> Mapping[str, OverviewMemberEntry]:
-    """Return the previous overview entries of the members that have not changed.
+    """Return the previous overview entries of the members that have not changed, so that they can be reused.
 
-    A member counts as unchanged if its view is still the same object.
+    A member is unchanged if the old and the new supervision tree hold the very same `MemberView` object for it.
     """
     old, new = before.seen.view.tree, view.tree
     are_current = before.seen.view.is_current and view.is_current
@@ -352,9 +353,9 @@ def _compute_request_rate(before: int | None, after: int | None, period_s: float
 
 
 def _build_group_entries(parts: Sequence[HostOverview]) -> list[OverviewGroupEntry]:
-    """Return one overview entry per peer group, without duplicates from different hosts.
+    """Return one overview entry for each peer group, even if several hosts report it.
 
-    Hosts that share no etcd have different groups of the same name.
+    Groups with the same name but no common member stay separate, because hosts that use different etcds can have them.
     """
     all_groups = [
         _build_group_entry(each, part) for part in parts if part.seen.host_facts for each in part.seen.host_facts.groups

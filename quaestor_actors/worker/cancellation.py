@@ -34,7 +34,7 @@ class Cancellation:
         listener()
 
     def request(self) -> None:
-        """Cancel the request and call the listeners. A second call has no effect."""
+        """Signal that the running request should end, and call the listeners. A second call has no effect."""
         with self._lock:
             self.requested.set()
             listeners, self._listeners = self._listeners, []

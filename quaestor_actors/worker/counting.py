@@ -88,7 +88,7 @@ class CountRequests(grpc.ServerInterceptor):
 
 
 class RequestCounter(Protocol):
-    """Counts running requests, like `ServiceLoad`."""
+    """The interface of an object that counts running requests. `ServiceLoad` is one such object."""
 
     def start_request(self) -> None:
         """Increment the number of running requests."""
@@ -98,9 +98,10 @@ class RequestCounter(Protocol):
 
 
 class CountedRequest:
-    """One request, counted from now until `end` or until this object is deleted.
+    """Counts one request as running until `end` is called or this object is garbage-collected.
 
-    gRPC does not report calls that end before they get a thread. It only drops the function that it would have called.
+    The second way is needed for a call that ends before it gets a thread: gRPC does not report that, but only drops the
+    handler function, which holds this object.
     """
 
     def __init__(self, counter: RequestCounter) -> None:

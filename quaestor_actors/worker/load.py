@@ -50,7 +50,7 @@ class ServiceLoad:
         machine: Callable[[], MachineUsage] | None = None,
         clock: Callable[[], float] = time.time,
     ) -> None:
-        """Create the load of a service from its capacity and initial figures.
+        """Create a tracker for one service's load, with its capacity and its initial values.
 
         Args:
             request_capacity: Requests that the service can work on at once; 0: the balancer sends it no clients.
@@ -98,9 +98,10 @@ class ServiceLoad:
 
     @property
     def known_load_rate(self) -> float:
-        """The load that the service states itself, from 0 for idle to 1 for full.
+        """The load as the service itself sets it, from 0 for idle to 1 for full.
 
-        It is used instead of the request counts. A negative value means that the counts are used.
+        If it is set, the balancer uses it instead of computing the load from the request counts. A negative value means
+        that it is not set.
         """
         with self._lock:
             return self._known_load_rate
@@ -212,7 +213,7 @@ class ServiceLoad:
     def measure_throughput(self) -> Throughput | None:
         """Return the service's recent throughput, or None if there were too few requests.
 
-        The service's own figure, if set, takes the place of the counts.
+        If `known_load_rate` is set, the utilisation is computed from it instead of from the number of running requests.
         """
         with self._lock:
             self._advance_throughput_meter()
@@ -235,8 +236,6 @@ class ServiceLoad:
 
     def _advance_throughput_meter(self) -> None:
         """Advance the throughput meter to the current time.
-
-        Call this with the lock held, before the load or the capacity changes.
 
         Call this with the lock held, before the load or the capacity changes.
         """

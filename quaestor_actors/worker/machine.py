@@ -1,4 +1,4 @@
-"""The CPU and memory usage of the machine."""
+"""Measures the machine's CPU and memory usage for load reports."""
 
 from __future__ import annotations
 

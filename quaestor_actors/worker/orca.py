@@ -1,6 +1,7 @@
-"""Reports a service's throughput to gRPC's own clients with ORCA, so that they can weight servers.
+"""Reports a service's throughput in ORCA, gRPC's standard format for load reports.
 
-A client computes the weight of a server as requests per second / utilization:
+With these reports, gRPC's built-in load balancing sends more calls to faster servers. It computes a server's weight as
+requests per second / utilization:
 https://github.com/grpc/proposal/blob/master/A58-client-side-weighted-round-robin-lb-policy.md
 """
 
@@ -79,7 +80,7 @@ def parse_report_interval(request: orca_pb2.OrcaLoadReportRequest) -> float:
 def build_orca_service(behaviour: Callable[..., Any]) -> grpc.GenericRpcHandler:
     """Return the gRPC handler of the ORCA service, for a synchronous or an asyncio server.
 
-    The given method alone encodes and sends the reports.
+    `behaviour` implements the service's only method. It must serialize the reports itself, and send them as bytes.
     """
     handler: grpc.RpcMethodHandler[Any, Any] = grpc.unary_stream_rpc_method_handler(
         behaviour, request_deserializer=orca_pb2.OrcaLoadReportRequest.FromString
@@ -99,8 +100,8 @@ class _OrcaSubscriber:
 class OrcaStreamHandler:
     """Streams ORCA load reports from a synchronous server, without a thread for each client.
 
-    gRPC finds by the attributes how to run it: it gets a third argument, which sends a report, and the call continues
-    after the method has returned.
+    Because of the attribute `experimental_non_blocking`, gRPC calls this object with a third argument, a function that
+    sends a report. It also keeps the stream open after `__call__` has returned.
     """
 
     experimental_non_blocking = True

@@ -1,4 +1,4 @@
-"""Dedicated thread pools for single gRPC methods, so that they never wait for other requests."""
+"""Gives chosen gRPC methods their own thread pools, so that they never wait behind other requests."""
 
 from __future__ import annotations
 
@@ -44,12 +44,14 @@ def get_dedicated_pool(behaviour: Callable[..., Any]) -> ThreadPoolExecutor | No
 
 
 class RequestExecutor(Executor):
-    """A server's executor, which sends calls of methods with a dedicated thread pool to that pool.
+    """A gRPC server's executor that runs a call on its method's own thread pool, if it has one.
 
-    gRPC knows these methods by the attribute of `HandlerFunctionWithPool`. An interceptor that wraps a method's
-    function loses it, as OpenTelemetry's does. Health checks would then wait for requests, and watchers occupy all
-    threads. So the server records for each call where it belongs. gRPC runs its interceptors and submits it on one
-    thread, call by call.
+    gRPC would find that pool through an attribute of `HandlerFunctionWithPool`. But an interceptor that wraps the
+    method's function, such as OpenTelemetry's, hides the attribute. Health checks would then wait behind requests, and
+    watchers could occupy all threads.
+
+    So an interceptor of the server sets `next_call_pool` before each call is submitted. That is safe because gRPC runs
+    the interceptors and submits the calls on a single thread, one call at a time.
     """
 
     def __init__(self, default_pool: Executor) -> None:

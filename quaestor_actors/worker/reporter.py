@@ -19,9 +19,9 @@ from quaestor_actors.worker.machine import MIN_MEASUREMENT_INTERVAL_S
 from quaestor_actors.worker.own_threads import assign_thread_pools
 
 MAX_NAME_LENGTH_IN_ERRORS = 100
-"""The maximum length of a name in an error message.
+"""The maximum number of characters of a service name or scope that an error message quotes.
 
-If a status message exceeds the client's limit, the client gets another error instead.
+If a gRPC status message exceeded the client's size limit, the client would get a different error instead.
 """
 
 MAX_LOAD_WATCHERS = 64
@@ -101,11 +101,10 @@ class LoadReportPacer:
 
 
 class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
-    """The gRPC service that reports the load of each service to balancers.
+    """The gRPC service that reports the load of each service to balancers, for synchronous servers.
 
-    For unknown services, the protocol demands the status OUT_OF_RANGE.
-
-    For a synchronous server. Watchers have their own threads, so they take none from the requests.
+    An unknown service is answered with OUT_OF_RANGE, as the protocol demands. `WatchLoad` streams run on their own
+    threads, so that they take none away from requests.
     """
 
     def __init__(

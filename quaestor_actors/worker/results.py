@@ -11,10 +11,10 @@ from quaestor_actors.worker.load import ServiceLoad
 
 DEADLINE_SLACK_S = 0.02
 DEADLINE_SLACK_FRACTION = 0.05
-"""The fraction of a call's timeout by which a client may disconnect early and still count as timed out.
+"""How long before a call's deadline a disconnect still counts as a timeout, as a fraction of the timeout.
 
-The slack is at least `DEADLINE_SLACK_S`. A client's deadline passes before the server's, because gRPC rounds a timeout
-up and the request takes time.
+This tolerance is at least `DEADLINE_SLACK_S`. It is needed because the client's deadline passes before the server's:
+gRPC rounds a timeout up, and the request takes time to arrive.
 """
 
 NO_DEADLINE_THRESHOLD_S = 1e9

@@ -57,14 +57,14 @@ Further ones wait until one leaves.
 RESPONSE_FLUSH_DELAY_S = 0.2
 """The seconds that shutdown waits after the last request, so that responses reach their clients.
 
-Meanwhile, clients that a balancer has just sent here are still refused: gRPC would answer them with CANCELLED, which is
-not retried at another location.
+During this delay, the server still refuses late requests with UNAVAILABLE. A stopped gRPC server would answer them with
+CANCELLED, which clients do not retry at another location.
 """
 
 CONNECTION_CLOSE_GRACE_S = 0.02
 """The seconds that connections get to close cleanly at shutdown.
 
-Without them, gRPC ends the connections with an error that clients log.
+Without this grace period, gRPC ends the connections with an error that clients log.
 """
 
 WHOLE_SERVER_HEALTH_NAME = ""
@@ -456,11 +456,10 @@ def listen_on_all_addresses(
 
 
 def _is_bindable(family: int, host: str, *, port: int, is_shared: bool) -> bool:
-    """Return whether an address can be bound, or False if this machine does not have it.
+    """Try to bind an address. Return True on success, and False if this machine does not have it.
 
-    This raises OSError if binding fails for another reason.
-
-    gRPC would only report that it failed, and write its own lines to stderr.
+    Any other failure raises OSError. This check gives the reason for a failure, whereas gRPC would only report that
+    binding failed, and write its own lines to stderr.
     """
     try:
         try_to_bind(family, host, port, is_shared=is_shared)

@@ -1,8 +1,8 @@
-"""Moves the connections of a stopping server's port to its successor, which shares the port.
+"""Steers new connections away from a stopping server to its successor, which listens on the same port.
 
-A member may share it with its successor while one replaces the other (SO_REUSEPORT). Linux spreads new connections over
-all processes that listen. So a server that ends would get, and refuse, half of them. From then on, a filter sends all
-of them to the successor; see SO_ATTACH_REUSEPORT_CBPF in socket(7).
+While one process replaces the other, both may listen on the port with SO_REUSEPORT, and Linux spreads new connections
+over them. The stopping server would get half of them, and refuse them. So it attaches a socket filter that sends all of
+them to the successor; see SO_ATTACH_REUSEPORT_CBPF in socket(7).
 """
 
 from __future__ import annotations
@@ -16,17 +16,16 @@ from contextlib import suppress
 from functools import partial
 
 MAY_SHARE_PORT = "QUAESTOR_MEMBER" in os.environ
-"""Whether the server may share its port with SO_REUSEPORT, which only a member of a cluster may.
+"""Whether the server may share its port with SO_REUSEPORT. It may only if a cluster has started it.
 
-A cluster checks a member's port before each start.
-
-Otherwise, a second server on a taken port must fail, not silently get half of the requests.
+A cluster checks a member's port before each start. Outside a cluster, a second server on a taken port must fail,
+instead of silently getting half of the requests.
 """
 
 _SO_ATTACH_REUSEPORT_CBPF, _SO_DETACH_REUSEPORT_BPF = 51, 68
-"""The socket options that attach and detach a SO_REUSEPORT filter.
+"""Linux's numbers of the socket options that attach and detach a BPF filter on a shared port.
 
-The module `socket` does not name them.
+Python's module `socket` has no constants for them.
 """
 
 _SHARED_LISTENER_OPTIONS = (socket.SO_ACCEPTCONN, socket.SO_REUSEPORT)
@@ -45,9 +44,9 @@ def route_to_successor(port: int) -> None:
 
 
 def stop_routing_to_successor(port: int) -> None:
-    """Spread new connections over all processes on the port again.
+    """Undo `route_to_successor`, so that Linux spreads new connections over all listeners again.
 
-    The next successor must not get all of them at once.
+    Otherwise the successor of the next replacement would get all new connections as soon as it listens.
     """
     _set_listener_option(port, _SO_DETACH_REUSEPORT_BPF, struct.pack("i", 0))
 
@@ -55,8 +54,9 @@ def stop_routing_to_successor(port: int) -> None:
 def close_connections(port: int) -> None:
     """Stop accepting connections on a port, and close the open ones.
 
-    When gRPC's server stops, it answers requests that have just arrived with CANCELLED, which no client retries. With
-    an ended connection, a request has not reached a server, and clients try another one.
+    Call this before gRPC's server stops, which would answer requests that have just arrived with CANCELLED. No client
+    retries those. If the connection closes instead, the client knows that its request has reached no server, and tries
+    another one.
     """
     for number, one in _iter_sockets_on_port(port):
         if one.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):

@@ -14,10 +14,10 @@ SAMPLE_INTERVAL_S = 0.1
 
 MIN_WINDOW_S = 3.0
 MAX_WINDOW_S = 60.0
-"""The longest window over which throughput is measured.
+"""The longest time window in seconds over which throughput is measured.
 
-The window ends now, and is the shortest one that has `TARGET_REQUESTS_PER_WINDOW` requests. Over a shorter time, chance
-would move clients to and fro between equal servers.
+The window reaches back from now just far enough to contain `TARGET_REQUESTS_PER_WINDOW` requests. With fewer requests,
+random noise would move clients back and forth between equally fast servers.
 """
 
 TARGET_REQUESTS_PER_WINDOW = 600
@@ -29,16 +29,16 @@ MIN_REQUESTS_PER_WINDOW = 10
 """The minimum number of ended requests for a measurement. Fewer say nothing about the speed."""
 
 WAITING_REQUEST_WEIGHT = 0.1
-"""The weight of a waiting request, compared with 1 for a request that is being worked on.
+"""How much a queued request adds to the utilisation, compared with 1 for one that is being worked on.
 
-If it counted fully, a server's weight would be capacity / response time, which swings with the queue, and reaches
-clients when the queue is gone. If it did not count, clients would stay with one of several servers whose capacity is
-set too low.
+Clients prefer servers with a low utilisation. If queued requests counted fully, that preference would swing with the
+queue's length, and clients would react when the queue is already gone. If they did not count, clients would stay with
+one of several servers whose capacity is set too low.
 """
 
 
 class Throughput(NamedTuple):
-    """The mean rates and utilisation over the measured window."""
+    """A service's mean requests per second, failures per second and busy requests over a recent period."""
 
     ended_per_s: float
     failed_per_s: float
@@ -51,11 +51,11 @@ class _RequestCountSample(NamedTuple):
     """The cumulative request counters at one point in time."""
 
     at: float
-    """The time of the sample, counting only seconds in which there were requests."""
+    """The time of the sample, on a clock that runs only while the service has running requests."""
     ended_requests: int
     failed_requests: int
     busy_s: float
-    """The total seconds spent on all requests so far, in which waiting time has a lower weight."""
+    """The sum of all requests' durations so far. Time in the queue is scaled by `WAITING_REQUEST_WEIGHT`."""
 
 
 class ThroughputMeter:
@@ -75,9 +75,9 @@ class ThroughputMeter:
         self._samples: deque[_RequestCountSample] = deque()
 
     def advance_to(self, now: float, *, running: float, capacity: int) -> None:
-        """Account for the requests that were running since the last update.
+        """Add the time since the last call to the counters, given that `running` requests were running in it.
 
-        Call this before their number changes.
+        Call this before the number of running requests changes.
         """
         if self._samples and running:
             self._active_time_s += now - self._last_update_at

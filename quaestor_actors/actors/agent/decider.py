@@ -51,7 +51,7 @@ class AgentDecider:
     ) -> None:
         """Create the decider, and load the job's run history if the agent is a job.
 
-        The owner gets `WAKE_KEY` when a decision is due.
+        `owner` is the agent's supervisor. Its timer `WAKE_KEY` fires when the state machine must run again.
         """
         self._owner = owner
         self._specs = specs

@@ -1,4 +1,4 @@
-"""Starts an agent's members, and defers a start that conflicts with a process on any host."""
+"""Starts an agent's members, and delays starts that must wait for a port, orphans or another host."""
 
 from __future__ import annotations
 
@@ -29,15 +29,14 @@ from quaestor_actors.core.spec import AgentSpec
 
 WAKE_KEY = "ports"
 PORT_POLL_INTERVAL_S = 0.05
-"""The seconds between two checks of a taken port that a member's start waits for.
+"""The seconds between two checks of whether the port that a waiting member needs has become free.
 
-Nothing reports that the port has become free.
-
-The children of a member may keep the port a moment longer than the member.
+Polling is needed because nothing reports a freed port, and the child processes of an ended member may hold its port a
+moment longer than the member did.
 """
 
 SpawnResults = Mapping[SpawnProcess, MemberFactReported]
-"""The outcome of each process start that was performed early, before the state machine asked for it."""
+"""The results of the starts that were done early to save time, by the `SpawnProcess` effect of each."""
 
 
 class MemberStarter:
@@ -51,7 +50,7 @@ class MemberStarter:
     ) -> None:
         """Create the starter with no deferred starts.
 
-        The owner gets `WAKE_KEY` while a start waits for a port.
+        `owner` is the agent's supervisor. Its timer `WAKE_KEY` fires regularly while a start waits for a port.
         """
         self._owner = owner
         self._specs = specs
@@ -81,9 +80,9 @@ class MemberStarter:
         return MemberFactReported(member_id=effect.member_id, fact=fact)
 
     def start_replacements(self, exits: Iterable[MemberExit], group: AgentState, now: float) -> SpawnResults:
-        """Restart members that have just exited, ahead of the state machine, and return the outcomes.
+        """Restart members that have just exited, without waiting for the state machine, and return the results.
 
-        Only the replacements that the decision on these exits will ask for are started.
+        This predicts which immediate restarts the state machine will ask for, and performs only those.
         """
         facts = {each.member_id: each.fact for each in exits}
         starts = predict_immediate_restarts(group, facts, now, self._specs.plan.member_rules)
@@ -105,7 +104,7 @@ class MemberStarter:
                 self._orphans.end_orphan(member_id, process, number)
 
     def _defer_start_for_orphans(self, effect: SpawnProcess, spec: AgentSpec) -> StartDeferred | None:
-        """End the orphans of a member that must never run twice, and defer its start until they are gone."""
+        """If a member has `neverRunTwice`, stop its orphans, and defer its start until they have ended."""
         if not spec.never_run_twice or effect.member_id != strip_successor_suffix(effect.member_id):
             return None
         if not self._orphans.signalled_pids:
@@ -128,9 +127,9 @@ class MemberStarter:
         return fact
 
     def update_floating_step(self, group: AgentState, events: Iterable[Event], now: float) -> None:
-        """Apply the agent's next events to the state of its floating one-off step.
+        """If the agent is a floating one-off step, update the state of that step with new events.
 
-        Call this before the agent's state machine decides on them.
+        Call this before the same events are passed to the agent's state machine.
         """
         is_step = self._specs.plan.spec.step_digest or self.floating_step_state.token is not None
         if is_step and (member := group.members.get(self._floating_step_member_id)) is not None:
@@ -139,9 +138,9 @@ class MemberStarter:
             )
 
     def retry_deferred_starts(self, group: AgentState) -> list[MemberFactReported]:
-        """Retry the deferred member starts, and return the outcomes that have changed.
+        """Retry the member starts that had to wait, and return the results that differ from the last attempt.
 
-        Call this after decisions.
+        Call this after the agent's state machine has run.
         """
         waiting, self._deferred_spawns, facts = self._deferred_spawns, {}, []
         for effect, before in waiting.items():
@@ -166,7 +165,7 @@ class MemberStarter:
         return self._owner.env.ports.is_taken(self._specs.select_start_spec(effect.member_id, group).host_name, port)
 
     def _is_start_still_wanted(self, effect: SpawnProcess, group: AgentState) -> bool:
-        """Return whether a member still waits for this deferred start, with an unchanged specification."""
+        """Return whether a member still waits for this deferred start, and its launch settings are unchanged."""
         member = group.find_process(effect.member_id)
         if member is None or not member.is_start_deferred or member.incarnation != effect.incarnation:
             return False

@@ -1,7 +1,7 @@
-"""Holds back an agent's members until its dependencies are met and the host has their prerequisites.
+"""Delays the start of an agent's members until its dependencies and prerequisites are met.
 
-A missing program or directory does not count as a failed start. It may appear at any time, so the gate polls for it
-until it does.
+A prerequisite is something that the host must have, such as the agent's program or directory. A missing one does not
+count as a failed start: it may appear at any time, so it is polled for.
 """
 
 from __future__ import annotations
@@ -69,11 +69,13 @@ class AgentStartGate:
         return (*self.check_located_prerequisites(), self._specs.build_reconfigured_event())
 
     def check_located_prerequisites(self) -> tuple[Event, ...]:
-        """Check the agent's prerequisites without searching for its program again, and return the events.
+        """Recompute why the agent's members may not start, and return an event if the answer has changed.
 
-        During a trial, members may start if the machine has everything for either specification. If only the new one
-        misses a prerequisite, its trial fails, and members continue with the last good one. If only the previous one
-        does, the new one is the remedy. Members never start while the root gives a `hold_reason`.
+        Unlike `check_prerequisites`, this does not search for the agent's program again.
+
+        During a trial, members may start if the host has all prerequisites of either the new or the last good
+        configuration. If only the new one cannot run, its trial fails, and members keep the last good one. If only the
+        last good one cannot run, the new one fixes that. Members never start while the root gives a `hold_reason`.
         """
         spec, previous, hold_reason = (
             self._specs.plan.spec,
@@ -102,7 +104,8 @@ class AgentStartGate:
     def build_report(self, group: AgentState) -> AgentReport:
         """Build the report on the agent's state for the root actor.
 
-        If only a prerequisite is missing, the agent counts as running: other agents may depend on members that serve.
+        An agent that waits only for a prerequisite, such as its program, is reported as running, because some of its
+        members may be serving and other agents may depend on them.
         """
         is_one_off = self._specs.plan.member_rules.is_one_off
         awaits_only_prerequisites = (

@@ -1,7 +1,8 @@
-"""Watches files and directories once for all agent supervisors in a process, so that none must poll.
+"""Watches files and directories on behalf of all agent supervisors in a process.
 
-So an idle agent costs no CPU time, however many there are. The kernel reports the next write to an idle log. State that
-all agents share is polled once, and a supervisor acts only when it has changed.
+The supervisors then need not poll, so idle agents cost no CPU time, however many there are. The kernel reports the next
+write to an idle log file. Directories and other state that all agents share are polled here, and a supervisor is woken
+only by a change.
 """
 
 from __future__ import annotations

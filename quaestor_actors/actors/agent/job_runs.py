@@ -55,7 +55,7 @@ class JobRunManager:
         The job must not run in that time.
         """
         self._fencing_token: int | None = None
-        """The fencing token with which a floating job may run on this host."""
+        """The fencing token of this host's permission to run the job, if the job is floating."""
         self._history_fencing_token: int | None = None
         """The fencing token under which the job's history was read from etcd."""
         self.next_check_at: float | None = None
@@ -111,7 +111,8 @@ class JobRunManager:
     def restore_from_backup(self, text: str) -> None:
         """Restore the job's history from a backup.
 
-        The command that brought the backup then pauses or resumes the job.
+        Whether the job is paused does not change here. The operator's command that carries the backup sets that
+        afterwards.
         """
         if self._job is None or self._rules.is_floating:
             self._owner.log.error("%s cannot take the record of a backup now", self._rules.member_id)
@@ -124,7 +125,10 @@ class JobRunManager:
 
     @property
     def _current_job(self) -> JobState | None:
-        """The job's state, or None if it is a floating job whose history is not known for the current token."""
+        """The job's state, or None if the job is floating and its history in memory may be outdated.
+
+        The history is up to date only if it was read from etcd under this host's current fencing token.
+        """
         is_outdated = self._rules.is_floating and (
             self._history_fencing_token is None or self._fencing_token not in {None, self._history_fencing_token}
         )

@@ -61,11 +61,11 @@ class MemberEffectDispatcher:
     def perform_effects(
         self, effects: Sequence[Effect], group: AgentState, spawn_results: SpawnResults
     ) -> list[MemberFactReported]:
-        """Perform the effects of one decision, save the agent's state, and return the immediate outcomes.
+        """Perform the state machine's effects, save the agent's state, and return the resulting events.
 
         Processes are started before the state is written, because clients wait for them. If the supervisor dies in
-        between, its successor finds such a process by its environment tag. All other effects follow after the state is
-        written.
+        between, the next supervisor finds such a process by its environment tag. All other effects follow after the
+        state is written.
 
         Args:
             effects: the effects of the decision.

@@ -2,8 +2,8 @@
 
 With `neverRunTwice` the orphans also end before the member's next process starts.
 
-Finding them takes a scan of every process of the machine. After one scan, all agents whose members end within the next
-tenth of a second share the next scan.
+Finding orphans requires a scan of all processes on the machine. So all agents share their scans, and there is at most
+one every tenth of a second.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ SCAN_INTERVAL_S = 0.1
 KILL_TIMEOUT_S = 3.0
 """The seconds between an orphan's stop signal and SIGKILL.
 
-It must be shorter than a supervisor's margin beyond its members' deadlines.
+It must be shorter than the extra time that a stopping supervisor gets after the stop timeouts of its members.
 """
 
 
 class _OrphanScanSchedule:
-    """The earliest time at which an agent of this carrier may scan for orphans again."""
+    """The limit on how often the machine is scanned for orphans, shared by all agents of a carrier."""
 
     def __init__(self, _carrier: Carrier) -> None:
         self.next_at = 0.0
@@ -74,7 +74,8 @@ class OrphanCleaner:
     def signal_orphans(self, stop_signal: signal.Signals) -> None:
         """Find the orphans of all members that are queued for cleanup, and send them the stop signal.
 
-        If another agent has scanned just now, the supervisor gets `SCAN_WAKE_KEY` instead, and calls this again.
+        Scans are rate-limited. If it is too early for one, this only sets the supervisor's timer `SCAN_WAKE_KEY`, on
+        which the supervisor calls this method again.
         """
         if not self._pending_scans:
             return
@@ -106,7 +107,7 @@ class OrphanCleaner:
         self._owner.wake_at(WAKE_KEY, self._owner.env.clock() + KILL_TIMEOUT_S)
 
     def _scan_for_orphans(self, directory: str) -> dict[ProcessId, str] | None:
-        """Return the orphans of all agents, or None if it is too early for another scan."""
+        """Scan the machine for the orphans of all agents, or return None if the last scan was too recent."""
         now, schedule = self._owner.env.clock(), self._owner.get_shared_part(_OrphanScanSchedule)
         if now < schedule.next_at:
             return None

@@ -28,7 +28,7 @@ WAKE_KEY = "outputs"
 POLL_INTERVAL_S = 1.0
 """The seconds between two polls of the log files.
 
-A file may exceed its size limit by the output of this time.
+Files are rotated only at a poll, so a file may grow beyond its size limit for this long.
 """
 POLLS_PER_IDLE_LOG_CHECK = 4
 """The number of polls between two checks of an idle log file that the kernel cannot watch."""
@@ -49,9 +49,9 @@ _EXTERNAL_KILL_REASONS = (
     *(f"exited with code {128 + number}" for number in (signal.SIGKILL, signal.SIGTERM, signal.SIGINT)),
     "killed for memory",
 )
-"""The prefixes of the exit reasons which mean that a member was killed from outside.
+"""The prefixes of the exit reasons which mean that a member was killed, and did not fail by itself.
 
-A shell reports its program's signal as an exit code.
+They include exit codes above 128, with which a shell reports that its program was killed by a signal.
 """
 
 

@@ -37,9 +37,12 @@ class MemberProbes:
         self._specs = specs
         self._prober: ProberAvailable | None = None
         self._port_sharing_members: set[str] = set()
-        """The members that are checked by process, because their old and new processes share a port."""
+        """The members that share their port with their successor.
+
+        Their health checks must make sure that the right process has answered.
+        """
         self._uses_previous_health_check = False
-        """Whether members still had the previous configuration's health check at the last refresh."""
+        """Whether members still used the health check from before the trial when this was last checked."""
 
     def attach_prober(self, prober: ProberAvailable, group: AgentState) -> None:
         """Start using a new prober actor, and tell it all members to watch."""
@@ -54,7 +57,7 @@ class MemberProbes:
         return self._prober is not None and update.prober_incarnation == self._prober.incarnation
 
     def extract_member_facts(self, update: HealthUpdate) -> list[MemberFactReported]:
-        """Convert a health update from the prober to facts about members, with secrets masked."""
+        """Convert a health update from the prober to events for the agent's state machine, with secrets masked."""
         mask = self._specs.mask_secrets
         health = [
             MemberFactReported(
@@ -77,7 +80,11 @@ class MemberProbes:
                 self.watch_idleness(member, group)
 
     def refresh_outdated_watches(self, group: AgentState) -> None:
-        """Renew the health watches of members whose port is no longer shared, or whose check has changed."""
+        """Send the prober new health check settings for the members whose settings are outdated.
+
+        That happens when a member stops sharing its port with a successor, or when a trial switches to the new health
+        check.
+        """
         for name in self._port_sharing_members - group.successors.keys():
             self._port_sharing_members.discard(name)
             if (member := group.members.get(name)) is not None:
@@ -89,7 +96,8 @@ class MemberProbes:
     def start_probe(self, member_id: str, group: AgentState) -> MemberFactReported | None:
         """Ask the prober to check a member's health.
 
-        If the member has no health check yet, return at once the fact that it serves.
+        If the member's configuration has no health check, return an event that reports the member as serving. Otherwise
+        return None.
         """
         member, own = group.find_process(member_id), group.members.get(strip_successor_suffix(member_id))
         if member is None:
@@ -106,7 +114,7 @@ class MemberProbes:
     def watch_idleness(self, member: SupervisedMember, group: AgentState) -> MemberFactReported | None:
         """Ask the prober to report when a member is idle.
 
-        If the member reports no load, return at once the fact that it is idle.
+        If the member reports no load, return an event that reports it as idle at once.
         """
         plan = self._specs.select_probe_plan(member, group)
         if plan.probe.kind is not ProbeKind.GRPC or not plan.service_names or member.port is None:

@@ -52,7 +52,7 @@ class MemberExit:
     fact: ProcessExited
     """The exit code and the other facts about the exit that are needed to decide what happens next."""
     build_detailed_fact: Callable[[], ProcessExited]
-    """The function that returns the exit fact with readable details, such as the last log line.
+    """The function that returns the exit event with readable details, such as the last log line.
 
     Call it only once.
 
@@ -86,7 +86,10 @@ class MemberProcesses:
         """
         self._specs = specs
         self._cached_launch_spec: tuple[AgentSpec, LaunchSpec] | None = None
-        """The cached launch specification that all members share, with the agent specification it came from."""
+        """A cached pair of an agent's specification and the launch settings that were built from it.
+
+        It is used only if all members of the agent have the same launch settings.
+        """
         self._owner = owner
         self._env = owner.env
         self._environment = environment
@@ -114,7 +117,7 @@ class MemberProcesses:
     def spawn(self, effect: SpawnProcess, spec: AgentSpec, others: Iterable[SupervisedMember]) -> Fact:
         """Start a member's process, unless its port is taken, and return the outcome.
 
-        The port may be held by one of `others` or by any other process.
+        `others` are the agent's members, which are used to find out whether one of them holds a taken port.
         """
         name = strip_successor_suffix(effect.member_id)
         number = MemberName.parse(name).number
@@ -187,7 +190,7 @@ class MemberProcesses:
     def _can_share_port(self, other: str, launch: LaunchSpec, spec: AgentSpec, port: int) -> bool:
         """Return whether a member's old and new processes can listen on the same port.
 
-        This also requires that a health check can tell them apart.
+        The result is False if the health check could not tell which of the two processes has answered.
         """
         previous = self._processes.get(other)
         if previous is None or not can_distinguish_processes(spec.probe, spec.environment):
@@ -318,7 +321,7 @@ class MemberProcesses:
     def track_new_outputs(self) -> None:
         """Start tracking the log files of newly started processes.
 
-        That takes as long as a start, so call it after the starts.
+        This is as slow as starting a process, so call it only after all due members have been started.
         """
         new, self._untracked_outputs = self._untracked_outputs, {}
         for member_id, (process, found) in new.items():
@@ -367,9 +370,9 @@ class MemberProcesses:
             output.close()
 
     def _describe_orphan(self, member_id: str, incarnation: int) -> str:
-        """Return the description of an orphan that a member's ended process left running.
+        """Return `pid N` for an orphan that a member's ended process has left running, or an empty string.
 
-        It is empty if there is none, or if the process may take the member's place on its port.
+        The result is also empty if the agent allows such an orphan to continue as the member on the member's port.
         """
         if self._spec.ports and self._spec.probe.kind is not ProbeKind.NONE and not self._spec.never_run_twice:
             return ""
@@ -440,7 +443,7 @@ class MemberProcesses:
         return measured
 
     def measure_cpu_waits(self, group: AgentState) -> list[MemberFactReported]:
-        """Return how long each member that is past its start deadline has waited for a CPU."""
+        """For each member that is overdue in starting, measure how long its process has waited for a CPU."""
         now, measured = self._env.clock(), []
         for member in group.all_processes:
             is_late = member.state is MemberState.STARTING and member.deadline is not None and member.deadline <= now

@@ -25,9 +25,9 @@ from quaestor_actors.core.states import MemberState
 WAKE_KEY = "offers"
 
 RETRY_DELAY_RANGE_S = (0.02, 1.0)
-"""The shortest and longest delay before asking again about a process that is not offered yet.
+"""The shortest and longest delay before asking again whether the balancers offer a process to clients.
 
-The delay is a fifth of the time for which a balancer has withheld the process.
+Within these limits, the delay is a fifth of the time for which the process has been withheld so far.
 """
 
 REPLY_TIMEOUT_S = 3.0
@@ -52,18 +52,21 @@ class OfferStatusPoller:
     def __init__(self, owner: TreeActor, specs: AgentSpecifications) -> None:
         """Create a poller that sends nothing until `enable` is called.
 
-        The owner is the agent's supervisor, which gets `WAKE_KEY`.
+        `owner` is the agent's supervisor. Its timer `WAKE_KEY` fires when the next request is due.
         """
         self._owner = owner
         self._specs = specs
         self._is_enabled = False
         self._request_number = 0
         self._query_counts_by_process: dict[tuple[str, int], int] = {}
-        """The number of queries about each process in the last request, by member id and incarnation."""
+        """The number of queries that the last request had for each process, by member id and incarnation.
+
+        A process needs one query for each of its locations. The numbers map the answers back to the processes.
+        """
         self._watched_locations: tuple[MonitoredLocation, ...] | None = None
         """The locations whose call counts the last request asked for, or None if it asked for none.
 
-        Call counts are needed only while a change compares calls.
+        Call counts are needed only while a trial compares the error rates of changed and unchanged members.
         """
         self._change_number = 0
         self._is_request_pending = False
@@ -165,9 +168,10 @@ class OfferStatusPoller:
         )
 
     def _build_offer_queries(self, process: SupervisedMember, group: AgentState) -> list[SuccessorOfferQuery]:
-        """Build the queries that ask whether the balancers offer a new process like those it replaces.
+        """Build the queries that ask whether the balancers offer each location of a new process to clients.
 
-        A successor is compared with its member, and a member with the members that may stop next.
+        Each query also names the addresses that the process replaces. For a successor, these are the addresses of the
+        member's old process. Otherwise they are those of serving members that may be stopped next.
         """
         name = strip_successor_suffix(process.member_id)
         if name != process.member_id:

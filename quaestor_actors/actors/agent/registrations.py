@@ -38,7 +38,7 @@ class AgentRegistrations:
         self._registry_epoch = 0
         self._registrations_by_member: dict[str, tuple[Registration, ...]] = {}
         self._uses_previous_spec = False
-        """Whether members were still registered under the previous specification at the last refresh."""
+        """Whether members were still registered with their pre-trial settings when this was last checked."""
 
     def attach_registry(self, registry: ActorAddress | CarriedAddress, epoch: int, group: AgentState) -> None:
         """Start using a new registry actor, and send it all registrations."""
@@ -51,7 +51,7 @@ class AgentRegistrations:
             self._send_all_registrations(current)
 
     def refresh_outdated_registrations(self, group: AgentState) -> None:
-        """Register the members again once a trial has moved them to the new health check and specification."""
+        """Update the members' registrations once a trial has switched them from the old settings to the new."""
         if self._uses_previous_spec and not group.trial.keeps_old_health_check:
             self.sync_registrations(group)
         self._uses_previous_spec = group.trial.keeps_old_health_check
@@ -66,8 +66,8 @@ class AgentRegistrations:
     def _keep_registered_incarnations(self, by_member: MemberRegistrations) -> MemberRegistrations:
         """Return the registrations, keeping the old incarnation of each location that is already registered.
 
-        A successor on a shared port has a later incarnation. If that were sent, balancers would drop the location, and
-        check it anew.
+        A successor that shares its member's port has the same location, but a higher incarnation. If the registry got
+        that number, the balancers would drop the location and check its health from scratch.
         """
         known = {
             each.location: each.incarnation
@@ -90,9 +90,9 @@ class AgentRegistrations:
         self._owner.send(self._registry, message)
 
     def switch_to_successor(self, name: str) -> None:
-        """Move the registrations of a member's successor to the member's name.
+        """Record that the registrations of a member's successor now belong to the member itself.
 
-        The registry needs no message, because it knows only locations.
+        The registry is not told, because it knows only locations, and not the members that they belong to.
         """
         if second := self._registrations_by_member.pop(to_successor_id(name), ()):
             self._registrations_by_member.update(

@@ -112,9 +112,10 @@ class AgentReporter:
         )
 
     def _affects_all_member_views(self, agent: _AgentSummary, objections: Mapping[str, str]) -> bool:
-        """Return whether an agent-level change requires the views of all members to be sent again.
+        """Return whether the status of all members must be sent to the root again, even of unchanged ones.
 
-        That is a change that a member's view shows, but that is not in the member's state.
+        A member's status also shows facts about its agent, such as the trial or why starts are blocked. So it is
+        outdated when one of these changes.
         """
         report, last = agent.report, (self._last_summary or agent).report
         is_other_trial = last.change != report.change and bool(

@@ -1,7 +1,7 @@
-"""Chooses the specification by which each member of an agent is started, checked and registered.
+"""Chooses which version of an agent's settings is used to start, check and register each member.
 
-There may be several. While a change is on trial, some members have the last good one. And a process that was started
-with another address or certificate can be reached only there.
+Several versions may be in use at once. While a change is on trial, some members still have the last good settings.
+Also, a process that was started with an older address or certificate must be checked and registered with that one.
 """
 
 from __future__ import annotations
@@ -28,18 +28,18 @@ from quaestor_actors.core.spec import AgentSpec
 
 
 class AgentSpecifications:
-    """An agent's current specification, and the earlier ones that its running processes still use."""
+    """An agent's current settings, and the older versions with which its running processes were started."""
 
     def __init__(self, plan: AgentPlan, runtime_directory: Path) -> None:
         """Store the first plan, and the cluster's runtime directory."""
         self.runtime_directory = runtime_directory
         self._earlier_specs: earlier_specs.StartSpecsByMember = {}
         self._never_run_twice_fingerprints: set[str] = set()
-        """The specification fingerprints of the processes that were started with `neverRunTwice`."""
+        """The hashes of the launch settings of the members that were started with `neverRunTwice`."""
         self._secrets: frozenset[str] = frozenset()
-        """The secret values from `envFile` in all of the agent's plans so far, which are masked in output.
+        """The secret values from `envFile` that are masked in the members' output.
 
-        A process may have any of them.
+        They include the values of earlier configurations, because a running process may still use those.
         """
         self.apply_plan(plan)
 
@@ -70,16 +70,16 @@ class AgentSpecifications:
         return mask_secrets(text, secrets) if secrets else text
 
     def remember_members_spec(self, members: Mapping[str, SupervisedMember], spec: AgentSpec) -> None:
-        """Remember the specification that the running members were started with, before a new one replaces it."""
+        """Remember the agent settings that the running members were started with, before they are replaced."""
         self._earlier_specs = earlier_specs.record_specs_of_running_members(self._earlier_specs, members, spec)
         self._never_run_twice_fingerprints = {
             members[name].fingerprint for name, (_, each) in self._earlier_specs.items() if each.never_run_twice
         }
 
     def choose_member_rules(self, group: AgentState) -> MemberRules:
-        """Return the agent's supervision rules, with successors disabled while `neverRunTwice` still applies.
+        """Return the rules for supervising the agent's members, without successors if `neverRunTwice` applies.
 
-        A change that removes `neverRunTwice` still starts no successor.
+        It also applies during the change that removes `neverRunTwice`, because the old processes were started with it.
         """
         previous = self.plan.previous_spec
         old = (
@@ -92,9 +92,9 @@ class AgentSpecifications:
         return replace(self.plan.member_rules, max_surge=0) if is_alone else self.plan.member_rules
 
     def build_reconfigured_event(self, *, by: str = "") -> MembersReconfigured:
-        """Build the event that tells the agent's state machine about the current plan.
+        """Build the event that tells the agent's state machine about the agent's new settings.
 
-        `by` names who has scaled the agent.
+        `by` is the name of the client that has scaled the agent, or empty.
         """
         plan = self.plan
         previous: dict[str, str] | None = {} if plan.is_new else None
@@ -112,9 +112,9 @@ class AgentSpecifications:
         return replace(event, added_reason=f"added by {by}", removed_reason=f"removed by {by}") if by else event
 
     def select_start_spec(self, member_id: str, group: AgentState) -> AgentSpec:
-        """Return the specification with which a member's next process is started.
+        """Return the agent settings with which a member's next process is started.
 
-        That is the last good one until the rollout reaches the member.
+        During a configuration change, these are the last good settings until it is this member's turn to change.
         """
         name = strip_successor_suffix(member_id)
         successor = group.successors.get(name) if name != member_id else None
@@ -124,7 +124,7 @@ class AgentSpecifications:
         return self.plan.previous_spec
 
     def select_running_member_spec(self, member: SupervisedMember, group: AgentState) -> AgentSpec:
-        """Return the specification by which a running member is health-checked and registered."""
+        """Return the version of the agent's settings with which a running member is checked and registered."""
         name, previous = strip_successor_suffix(member.member_id), self.plan.previous_spec
         if previous is not None and member.fingerprint != self._fingerprints.get(name):
             return earlier_specs.select_spec_for_health_check(

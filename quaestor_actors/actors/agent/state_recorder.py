@@ -43,7 +43,7 @@ class AgentStateRecorder:
     def load(self) -> AgentState:
         """Load the agent's state that the previous supervisor saved.
 
-        The first events will be the differences from it.
+        The next `save` compares the new state with this one, and writes the differences to the event log.
         """
         self._last_saved_state = self._state_file.load()
         return self._last_saved_state

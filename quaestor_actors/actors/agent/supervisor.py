@@ -157,9 +157,10 @@ class AgentSupervisor(CarriedActor):
                 self._apply_events(*gate_events, *self._processes.measure_cpu_waits(self._agent_state), DeadlinesDue())
 
     def on_descriptors_handled(self) -> None:
-        """Handle all member exits that happened at the same time together, so the state is written only once.
+        """Handle all simultaneous member exits together, so that the state file is written only once.
 
-        Clients wait for the next processes. So these start before the readable details of the exits are looked up.
+        Replacements are started first, because clients are waiting for them. Details of the exits, such as the last log
+        line, are collected afterwards.
         """
         if not (exits := self._processes.take_exits()):
             return

@@ -42,7 +42,10 @@ ETCD_ALERT_SUBJECT = "etcd"
 ETCD_DATABASE_ALERT_SUBJECT = "etcd's database"
 
 AlertConditionStream = Iterator[AlertCondition | str]
-"""An iterator of alert conditions, mixed with the names of alert subjects whose state is unknown."""
+"""An iterator that yields an `AlertCondition` for each problem, and a string for each uncertain case.
+
+The string names an alert subject, such as a member, of which it is not yet known whether it is healthy.
+"""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -83,7 +86,8 @@ class LatestClusterViews:
     def update_ejections(self, reply: LoadsReply, *, at: float) -> None:
         """Update the list of ejected members from the balancers' load report.
 
-        A restarted balancer needs calls before it ejects a member again.
+        A member counts as recovered only after `RECOVERY_PERIOD_S` without an ejection, because a restarted balancer
+        must see new calls before it ejects the member again.
         """
         members = add_error_rates(self.members.values(), reply.loads)
         self.ejected_members = {each.member: each for each in members if each.ejected_at is not None}
@@ -149,9 +153,10 @@ def _find_job_conditions(one: MemberView, *, subject: str) -> AlertConditionStre
 
 
 def _build_ejection_condition(one: MemberView | None, *, subject: str) -> AlertCondition | str:
-    """Return the alert condition of an ejected member, or only its subject if the ejection just ended.
+    """Return the alert condition for a member that a balancer has ejected.
 
-    The member is None in that case.
+    If `one` is None, the ejection has only just ended. The result is then the string `subject`, which means that
+    recovery is not certain yet.
     """
     if one is None:
         return subject
@@ -310,9 +315,10 @@ def _build_config_condition(reason: str, since: float, *, stage: str, is_delayed
 def suppress_duplicate_conditions(
     conditions: Iterable[AlertCondition | str], views: LatestClusterViews, *, own: str, at: float
 ) -> AlertConditionStream:
-    """Filter out the cluster-wide alert conditions that a host earlier in the configuration reports.
+    """Suppress the cluster-wide alert conditions that another host already reports.
 
-    Only the subject of such a condition is yielded.
+    Of the hosts that see a condition, the one listed first in the configuration reports it. For a suppressed condition,
+    only the name of its subject is yielded, which marks its state as uncertain.
     """
     elsewhere = [
         condition

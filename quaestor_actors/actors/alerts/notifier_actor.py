@@ -189,9 +189,9 @@ class NotifierActor(ProcessActor):
         self.send(self.parent, HostsRequest(request_id="", asks=asks))
 
     def _request_ejected_members(self) -> None:
-        """Ask the balancers, through the root, which members are ejected.
+        """Ask the balancers, through the root, which members are ejected, and schedule the next request.
 
-        The balancer that knows may be on another host, which sends no updates.
+        Polling is needed because a balancer on another host does not notify this host when it ejects a member.
         """
         if not self._is_cluster_ending:
             self.send(self.parent, LoadsRequest(request_id=""))
@@ -230,7 +230,7 @@ class NotifierActor(ProcessActor):
         )
 
     def _read_config_rejection(self) -> tuple[str, float] | None:
-        """Return why and since when the launcher refuses the configuration files, or None if it accepts them."""
+        """Return the reason and the time of the launcher's refusal of the configuration files, or None."""
         lines = refused_configuration.read_configuration_refusal(self._start_message.directory)
         if not lines:
             return None

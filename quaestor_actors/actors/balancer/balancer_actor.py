@@ -47,9 +47,10 @@ When thousands of locations change at the same time, one message for each would 
 """
 
 THREAD_SWITCH_INTERVAL_S = 0.0005
-"""The value for `sys.setswitchinterval` in the balancer's process, a tenth of the default 5 ms.
+"""The seconds after which Python switches threads in the balancer's process (`sys.setswitchinterval`).
 
-With the default, a request would wait for that time several times while the other thread processes load reports.
+It is a tenth of the default 5 ms. With the default, a client's request would wait 5 ms several times while another
+thread processes load reports.
 """
 
 

@@ -94,9 +94,9 @@ def _shorten_to_line(text: str) -> str:
 
 
 def _select_clients_that_fit(clients: Iterable[XdsClientView]) -> Iterator[XdsClientView]:
-    """Yield the xDS clients that fit into the reply's size limit.
+    """Yield as many xDS clients as fit into the size limit of a reply.
 
-    A client with too many services is skipped in favour of others.
+    A client whose entry is too large for the remaining space is skipped, and later ones may still fit.
     """
     free_chars = MAX_REPLY_CHARS
     for one in clients:

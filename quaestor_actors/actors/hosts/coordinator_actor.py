@@ -1,7 +1,8 @@
-"""The coordinator actor, which agrees with the other hosts through etcd where floating members run.
+"""The coordinator actor, which agrees with the other hosts through etcd on where floating members run.
 
-Each host has one. It holds the host's lease, grants the root the members that may run here, and kills members that may
-not run here any more. It saves the host's term in a file for the next coordinator, always before it acts on the term.
+Each host has one. It holds the host's etcd lease, tells the root which floating members may run here, and kills those
+that may no longer run here. It always saves the lease to a file before it acts on it, so that a restarted coordinator
+can continue with it.
 """
 
 from __future__ import annotations
@@ -71,7 +72,7 @@ class CoordinatorActor(ProcessActor):
         self._job_records: dict[Slot, JobRecord] = {}
         """The histories of floating jobs that were last sent to the root, by member slot."""
         self._one_off_step_answers: dict[Slot, StepAnswer] = {}
-        """The decisions on floating one-off steps that were last sent to the root, by member slot."""
+        """The last answers sent to the root on whether this host may run each floating one-off step."""
         self._is_stopping = False
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
@@ -283,7 +284,8 @@ class CoordinatorActor(ProcessActor):
     def _can_finish_stop(self) -> bool:
         """Return whether a stopping coordinator has nothing left to release in etcd.
 
-        Unless the host leaves, the next coordinator continues the term.
+        Only a host that leaves the cluster releases its lease. Otherwise the lease is kept for the restarted
+        coordinator.
         """
         return not self._state.is_leaving or self._state.lease_term is None
 

@@ -1,7 +1,7 @@
 """The actor that tracks the other hosts of a cluster, forwards requests to them and merges the answers.
 
-Its actor system notifies it when a host comes or goes. All hosts are equal, and no host supervises actors of another
-one. A host that does not answer delays only the requests to it, by a second.
+Thespian notifies this actor when a host joins or leaves. All hosts are equal, and no host supervises the actors of
+another. An unresponsive host delays only the requests that are sent to it, and only by a second.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ from quaestor_actors.util.bounded import UnresponsiveError
 POLL_INTERVAL_S = 5.0
 """The seconds between two status requests to each host.
 
-Commands show the last answer when a host is lost.
+The last answer of each host is kept, so that commands can still show a status for a host that was lost.
 """
 
 EVENT_LOG_FILE_NAME = "hosts.events"
@@ -394,6 +394,6 @@ def _format_address(address: ActorAddress) -> str:
 def _build_request_id(number: int, host: str) -> str:
     """Return the id of a request to one host, made of the request number and the host's name.
 
-    Number 0 is the regular status request, whose answer is only kept.
+    The number 0 is used for the periodic status poll, whose answer is cached instead of being passed to a requester.
     """
     return f"{number} {host}"

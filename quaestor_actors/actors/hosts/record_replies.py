@@ -1,7 +1,7 @@
 """Answers requests for a host's events and for the log output of its members.
 
-A request names members, agents and actors, and never a file: the files are looked up among those that the cluster
-writes. No answer is larger than a page for each of them.
+A request names members, agents and actors, but never a file, so only the cluster's own files can be read.
+`MAX_REPLY_PAGE_BYTES` limits how much is read of each event log, and how much output is returned.
 """
 
 from __future__ import annotations

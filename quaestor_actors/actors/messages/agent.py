@@ -1,4 +1,4 @@
-"""Messages between the root and an agent's supervisor."""
+"""The messages by which the root starts, configures and commands a supervisor, and gets its reports."""
 
 from __future__ import annotations
 
@@ -39,13 +39,13 @@ class AgentPlan:
     grant_number: int = 0
     """The number of the coordinator's latest assignment of floating members to this host, or 0 for none."""
     change: int = 0
-    """The number of the configuration change that introduces `spec`, or 0 if it applies without a trial."""
+    """The number of the configuration change to which `spec` belongs, or 0 if it needs no trial."""
     previous_spec: AgentSpec | None = None
-    """The agent's last good specification while a change is on trial, or None if there is none."""
+    """The agent's settings in the last good configuration while a change is on trial, or else None."""
     previous_member_rules: MemberRules | None = None
     """The member rules of the last good specification."""
     max_changed_members: int | None = None
-    """The maximum number of members that may change to `spec`, or None for no limit."""
+    """The maximum number of members that may get the new settings in `spec`, or None for no limit."""
     control_plane: ControlPlaneTarget | None = None
     """The xDS control plane that the members' gRPC clients should use, or None if they are given none."""
     host: str = ""
@@ -55,14 +55,14 @@ class AgentPlan:
     stage: TrialStage = TrialStage.REPLACE
     released_members: frozenset[str] = frozenset()
     change_failure_reason: str = ""
-    """The reason why the configuration change must not continue on any agent, or empty if it may.
+    """The reason why the whole configuration change must stop, or empty if it may continue.
 
-    Like `stage` and `released_members`, it comes from `core.changes.progress`.
+    `core.changes.progress` computes it.
     """
     hold_reason: str = ""
     """The reason why members must neither start nor be replaced yet, or empty if they may."""
     one_off_step_permission: StepClaimStatus = field(default_factory=StepClaimStatus)
-    """The coordinator's fencing token and decision on whether a floating one-off step may run on this host."""
+    """The coordinator's answer on whether this floating one-off step may run here, with its fencing token."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -110,7 +110,7 @@ class MemberCommand(StrEnum):
     RUN_NOW = "run_now"
     """The command to run a job now.
 
-    It is only for jobs, so no host of an earlier version gets it.
+    Hosts with an older quaestor have no jobs, so they never receive this command.
     """
     RESTART_ROLLING = "restart_rolling"
 
@@ -138,9 +138,9 @@ class RegistryAvailable:
 
     registry: ActorAddress | CarriedAddress
     epoch: int
-    """A counter that grows with each `RegistryAvailable`, and lets the registry detect stale messages.
+    """A number that grows with each `RegistryAvailable` message.
 
-    The agent adds it to all of its messages to the registry.
+    The supervisor includes it in all its messages to the registry, which can then ignore those with an outdated number.
     """
 
 
@@ -150,9 +150,9 @@ class AgentChanged:
 
     agent: str
     incarnation: int
-    """The incarnation of the agent's supervisor, which lets the root ignore stale reports.
+    """The incarnation of the supervisor that sends this report.
 
-    A dead supervisor's last message may follow its successor's first.
+    The root uses it to ignore a dead supervisor's reports, which may arrive after those of the new supervisor.
     """
     report: AgentReport
     members: tuple[MemberView, ...] = ()
@@ -173,15 +173,15 @@ class AgentChanged:
     restarts: tuple[float, ...] = ()
     """The times of the members' recent restarts, in seconds since the epoch.
 
-    They are kept only if the agent has a restart intensity.
+    They are recorded only if the agent limits the number of restarts (its restart intensity).
     """
     job_record: JobRecord | None = None
     """The history of a floating job that should be stored in etcd."""
     step_request: StepRunRequest | None = None
     step_result: StepRunResult | None = None
-    """The result of a floating one-off step that ran on this host.
+    """The result of the agent's run on this host, if the agent is a floating one-off step.
 
-    This field and `step_request` are as in `core.hosts.floating_step`.
+    See `core.hosts.floating_step`, which also explains `step_request`.
     """
 
 

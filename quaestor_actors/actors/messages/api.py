@@ -1,4 +1,4 @@
-"""Messages between the root and the actor of the HTTP API."""
+"""The message with which the root starts the actor that serves the HTTP API."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Messages between the root and a balancer."""
+"""The messages by which the root starts and queries a balancer, and the balancer reports changes."""
 
 from __future__ import annotations
 

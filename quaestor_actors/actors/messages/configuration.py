@@ -29,12 +29,13 @@ class ConfigurationRequest(WireMessage):
     entry: int = 0
     """The number of the configuration history entry to apply, or 0 for none.
 
-    It is only for the operator's own host, because older versions would ignore it.
+    The field is set only in requests to the operator's own host, because another host might run an older quaestor that
+    ignores it.
     """
     canary: str = ""
-    """The number of members per agent that get the change, as the operator typed it, or empty for all.
+    """The canary size per agent as the operator typed it, or empty if all members get the change.
 
-    It is only for the operator's own host.
+    The field is set only in requests to the operator's own host.
     """
     files: tuple[tuple[str, bytes], ...] = field(default=(), repr=False)
     """The names and contents of the configuration files to write on the receiving host.
@@ -44,7 +45,10 @@ class ConfigurationRequest(WireMessage):
     only_plans: bool = False
     """Whether this is a dry run, which returns the plan and changes nothing."""
     digest: str = ""
-    """The digest of the plan that the operator has confirmed, or empty to accept any plan."""
+    """The hash of the change plan that the operator has seen and confirmed, or empty to accept any plan.
+
+    The host refuses the request if its plan has a different hash by now.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

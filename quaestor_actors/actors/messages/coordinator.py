@@ -1,7 +1,7 @@
-"""Messages between the root and the coordinator.
+"""The messages by which the root starts and configures the coordinator, and gets its status.
 
-They also exchange events and effects of `core.hosts.coordination`: the root sends `RunningMembersChanged` and
-`Leaving`, and the coordinator sends `Grant`, `JobRecordsStored` and `StepAnswersReceived`.
+The two actors also exchange classes of `core.hosts.coordination`. The root sends `RunningMembersChanged` and
+`HostLeaving`. The coordinator sends `FloatingMemberGrant`, `JobRecordsStored` and `StepAnswersReceived`.
 """
 
 from __future__ import annotations

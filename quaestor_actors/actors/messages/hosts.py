@@ -21,7 +21,7 @@ ALL_HOSTS_WILDCARD = "*"
 HOST_REPLY_TIMEOUT_S = 1.0
 """The seconds within which other hosts must answer a request.
 
-A command waits three seconds for the root of its own host.
+This is less than the three seconds for which a CLI command waits for the root of its own host.
 """
 
 
@@ -60,11 +60,10 @@ class HostsReply(WireMessage):
     own: str = ""
     """The name of the host that sends this reply."""
     hosts: tuple[HostView, ...] = ()
-    """The views of all hosts of the cluster, in configuration order.
+    """The status of each host of the cluster, in configuration order.
 
-    It is empty while the hosts actor is being replaced; ask again in that case.
-
-    Hosts that got no request are listed, too, but their state means nothing.
+    The tuple is empty while the hosts actor restarts; ask again in that case. It also lists hosts that the request did
+    not address, but their status must not be relied on.
     """
     answers: tuple[tuple[str, Any], ...] = ()
     """The answers that came in time, as pairs of a host name and that host's answer."""

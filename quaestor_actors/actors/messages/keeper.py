@@ -1,4 +1,4 @@
-"""Messages between the root and the keeper of this host's etcd."""
+"""The messages by which the root starts the keeper, and the keeper reports on this host's etcd."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Messages between the root and the launcher."""
+"""The messages by which the launcher starts, pings and reconfigures the root, and gets its reports."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartRoot:
-    """The launcher's first message to the root actor, with the specification of the cluster to run."""
+    """The launcher's first message to the root actor, with the configuration of the cluster to run."""
 
     identity: ActorIdentity
     spec: ClusterSpec
@@ -36,12 +36,12 @@ class StartRoot:
     removed_agents: tuple[AgentSpec, ...] = ()
     """The agents that are no longer configured, but whose members may still be running.
 
-    The previous tree may not have ended all of them.
+    That happens if the previous actor tree ended before it had stopped all of these members.
     """
     change: ConfigurationChange | None = None
     """The configuration change that introduces the specification, or None if it applies without a trial."""
     configuration: ConfigurationView | None = None
-    """The view of the last configuration, for status output; see `UpdateConfigurationView`."""
+    """The status of the latest configuration, which the root shows in status output."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -83,17 +83,17 @@ class ClusterEnding:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReloadSpec:
-    """The launcher's message that gives the root a new cluster specification to run."""
+    """The launcher's message that gives the root a new cluster configuration to run."""
 
     spec: ClusterSpec
     change: ConfigurationChange | None = None
     """The configuration change that introduces the specification, or None if it applies without a trial."""
     plan: ChangePlan | None = None
-    """The launcher's plan for the steps of the change, or None to apply everything at once."""
+    """The plan by which the root applies the change step by step, or None to apply it all at once."""
     is_same_spec: bool = False
-    """Whether the root already runs this specification, and only the state of its change is new.
+    """Whether the root already runs `spec`, so that this message only updates the progress of the change.
 
-    The change is then promoted, paused or committed.
+    That is the case when the change is promoted, paused or committed.
     """
 
 
@@ -139,7 +139,7 @@ class ReloadRequested:
     requested_by: str = ""
     """The operator's name."""
     history_entry_number: int = 0
-    """The number of the configuration in the history, as in `ReloadRequest`."""
+    """The history number of the configuration to roll back to, promote or abort, or 0 for the default."""
     canary: Canary | None = None
 
 
@@ -165,7 +165,7 @@ class AgentScaled:
     reloads_received: int
     """The number of `ReloadSpec` messages that the root had received when it scaled the agent.
 
-    A later one undoes this scaling.
+    If the launcher has sent more than that, the newer configuration overrides this scaling.
     """
     scaled_by: str = ""
     """The name of the client that has scaled the agent, as in `CommandRequest`."""

@@ -23,7 +23,8 @@ class LoadsRequest(WireMessage):
     addresses: tuple[str, ...] = ()
     """The member addresses to report on, or empty for the members of the receiving host.
 
-    Another host uses it to ask this host's balancer about its own members. 0.2.0 ignores it.
+    A host lists its own members here to learn what another host's balancer knows about them. Hosts that run quaestor
+    0.2.0 ignore this field.
     """
 
 

@@ -1,4 +1,4 @@
-"""Messages between the root and the metrics actor."""
+"""The message with which the root starts the actor that serves Prometheus metrics."""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ class HostMeasurement(WireMessage):
     members: tuple[tuple[str, float | None, int], ...]
     """The name, CPU usage in per cent of one CPU, and resident bytes of each member.
 
-    Plain tuples travel without field names.
+    These are plain tuples, so that the message does not repeat field names for every member.
     """
     loads: tuple[LoadView, ...]
     cpu_percent: float | None
@@ -58,17 +58,17 @@ class HostFacts(WireMessage):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ObservationRequest(WireMessage):
-    """A long-poll request to a host's root for the changes since an earlier reply.
+    """A long-poll request to a host's root for what has changed on that host since an earlier reply.
 
-    The answer comes as soon as there is an update. A new measurement counts as one.
+    The reply is sent as soon as the host's state changes or its resource usage is measured again.
     """
 
     request_id: str
     observer: str = ""
     number: int = 0
-    """The change number of the last reply that the requester has received.
+    """The `number` of the last `ObservationReply` that the requester has received.
 
-    Without it and `observer`, the answer comes at once, and is complete.
+    A first request leaves this field and `observer` unset, and gets the complete state at once.
     """
 
 
@@ -81,7 +81,7 @@ class ObservationReply(WireMessage):
     """The unique id of the observer process that replies, or empty if this host has no observer."""
     number: int = 0
     tree: TreeView | None = None
-    """The host's whole supervision tree, with all actors except user actors left out."""
+    """The complete status of the host. Its list of actors contains only the user actors."""
     members: tuple[MemberView, ...] = ()
     """The members that have changed since the tree of an earlier reply."""
     measurement: HostMeasurement | None = None

@@ -1,6 +1,7 @@
-"""Messages by which a supervisor learns whether balancers offer its new processes, and their errors.
+"""The messages by which a supervisor asks whether the balancers offer its new processes to clients.
 
-Nobody stores a request. A supervisor asks until no one objects, so any actor may die in between.
+They also carry the call counts of these processes, including failed calls. No request is saved: the supervisor repeats
+it until all processes are offered, so it does no harm if an actor dies with a request.
 """
 
 from __future__ import annotations
@@ -20,14 +21,15 @@ class AgentOffersRequest:
     """
 
     agent: str
-    """The name of the supervisor."""
+    """The actor name of the supervisor that sends this request."""
     request_id: str
     questions: tuple[SuccessorOfferQuery, ...]
     watched_addresses: tuple[ServiceAddress, ...] = ()
     is_new: bool = False
     """Whether the configuration change adds this agent.
 
-    The members that the change removes then count as the old version.
+    A new agent has no old members to compare its error rate with, so the members that the change removes are used
+    instead.
     """
 
 
@@ -35,9 +37,8 @@ class AgentOffersRequest:
 class OffersRequest(WireMessage):
     """A request for the reasons why given locations are not offered to clients yet.
 
-    A balancer or the registry answers it; a root or the hosts actor passes it on.
-
-    A root asks its balancers, and the hosts actor asks the other hosts.
+    Balancers and the registry answer it. A root forwards it to its own balancers, and the hosts actor forwards it to
+    the other hosts.
     """
 
     request_id: str
@@ -54,10 +55,10 @@ class OffersReply(WireMessage):
     objections: tuple[str, ...]
     """The reason why each queried location is not offered yet, or an empty string if it is offered."""
     counted: tuple[LocationCallCounts, ...] = ()
-    """The call counts of each requested address, from one balancer of each host that has answered."""
+    """The numbers of calls to each requested address, as counted by one balancer on each host."""
 
     def label_counts_with_source(self, source: str) -> tuple[LocationCallCounts, ...]:
-        """Return the call counts with the sender's name prefixed to the source of each."""
+        """Return the call counts, with the name `source` put in front of the `source` field of each count."""
         return tuple(replace(each, source=f"{source} {each.source}") for each in self.counted)
 
 

@@ -1,6 +1,6 @@
-"""The requests that operators and programs send to the root actor, and their replies.
+"""The requests with which operators and programs control and query the root actor, and their replies.
 
-Other modules have further ones.
+Requests for status, loads, events and output are in other modules of this package.
 """
 
 from __future__ import annotations
@@ -33,7 +33,10 @@ class ReloadRequest:
     by: str = ""
     """The operator's name."""
     entry: int = 0
-    """The history number of the configuration to roll back to, promote or abort, or 0 for the one on trial."""
+    """The history number of the configuration to roll back to, promote or abort.
+
+    For a promotion or an abort, 0 means the configuration that is on trial.
+    """
     canary: Canary | None = None
     """The size of the canary, or None if all members get the configuration."""
 
@@ -68,7 +71,7 @@ class EndReply:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlanRequest:
-    """A request for the plan of what a cluster specification would change, without applying it.
+    """A request for the plan of what a new configuration would change, without applying it.
 
     Any program with the cookie may send it.
     """
@@ -97,7 +100,7 @@ class CommandRequest(WireMessage):
     records: tuple[tuple[str, str], ...] = ()
     """The job histories from a backup to restore before the command, as pairs of agent name and history.
 
-    0.2.0 ignores them.
+    Hosts that run quaestor 0.2.0 ignore this field.
     """
 
 

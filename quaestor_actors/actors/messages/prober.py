@@ -1,4 +1,4 @@
-"""Messages between the prober and the agents' supervisors."""
+"""The messages by which supervisors ask the prober for health checks, and get the results."""
 
 from __future__ import annotations
 
@@ -32,9 +32,9 @@ class ProbePlan:
     """The variables that are added to the environment of a command that is run as a probe."""
     working_directory: str | None = None
     release_links: tuple[tuple[str, str], ...] = ()
-    """The release symlinks, which make a health check command run from the same release as the member.
+    """The symbolic links that point to the deployed release of the member's program, as in `LaunchSpec`.
 
-    They are as in `LaunchSpec`.
+    They make a health check command run from the same release directory as the member.
     """
 
 

@@ -62,9 +62,9 @@ class OutputRequest(WireMessage):
     positions: tuple[tuple[str, OutputPosition], ...] = ()
     """The log position after which to continue reading, for each member that was read before."""
     since: float | None = None
-    """The time of the earliest line to return, by the requester's clock.
+    """The time of the earliest line to return, or None for no limit.
 
-    Like all times here, it follows the clock of `asked_at`.
+    Like all times in this request, it is measured by the requester's clock, whose current time is `asked_at`.
     """
     until: float | None = None
     """The time of the latest line to return, or None for no limit."""

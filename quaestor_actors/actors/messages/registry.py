@@ -1,4 +1,4 @@
-"""Messages between the registry and the root, the agents and the balancers."""
+"""The messages by which the registry is started, gets registrations, and sends them to balancers."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ STATIC_REGISTRATIONS_OWNER = "static"
 class StartRegistry:
     """The root's first message to the registry, with the agents whose registrations it must wait for.
 
-    The registry informs its subscribers only when all of them have arrived.
+    The registry sends nothing to the balancers until these agents have announced their registrations.
     """
 
     identity: ActorIdentity
@@ -31,7 +31,7 @@ class StartRegistry:
     static_registrations: tuple[Registration, ...] = ()
     """The registrations of the configured services that run outside of the cluster.
 
-    With a store, they count only until it has answered.
+    If the registry uses etcd, they apply only until etcd has answered.
     """
     stores: tuple[StoreSpec, ...] = ()
     """The etcd stores through which registrations are shared with other machines.
@@ -52,9 +52,9 @@ class AnnounceRegistrations:
 
     owner: str
     epoch: int
-    """The epoch from `RegistryAvailable`, which lets the registry ignore a dead supervisor's messages.
+    """The number from the last `RegistryAvailable` message that the sending supervisor received.
 
-    The last message of a dead owner may follow the first of its successor.
+    The registry uses it to ignore a dead supervisor's messages, which may arrive after those of the new supervisor.
     """
     registrations: tuple[Registration, ...]
 

@@ -53,9 +53,9 @@ class StopActor:
 
     force: bool = False
     is_removed_for_good: bool = False
-    """Whether the actor will not be started again.
+    """Whether the actor will never be started again.
 
-    It then also ends processes that would outlive the cluster.
+    In that case it also stops the members that are configured to keep running after the cluster stops.
     """
 
 
@@ -97,7 +97,7 @@ class MessageBatch:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CarriedAddress:
-    """The address of an actor that runs inside a carrier, the process that hosts many actors."""
+    """The address of an actor that runs inside a carrier: the carrier's address and the actor's name."""
 
     carrier_address: ActorAddress
     """The carrier's address."""

@@ -43,7 +43,7 @@ class JobView(WireMessage):
     runs: tuple[JobRun, ...] = ()
     """The job's most recent runs, oldest first."""
     verdict: JobRun | None = None
-    """The job's last run that has a final outcome: succeeded, failed or missed."""
+    """The job's most recent run that succeeded, failed or was missed, or None if there is none."""
     succeeded_at: float | None = None
     totals: tuple[tuple[str, int], ...] = ()
     """The total number of the job's runs for each outcome."""
@@ -69,16 +69,16 @@ class MemberView(WireMessage):
     failed_starts: int = 0
     """The number of consecutive starts after which the member never served.
 
-    There is a limit to it.
+    The member is given up when this reaches the agent's `startup_retries`.
     """
     failed_checks: int = 0
     """The number of failed health checks in a row."""
     check: str = ""
     """The result of the last health check of the current process."""
     deadline: float | None = None
-    """The time at which the member's current state times out, or None if it has no deadline.
+    """The time at which the member's current state times out, or None if it has no timeout.
 
-    The supervisor then acts on the state if nothing else has happened.
+    If the member is still in that state then, for example still starting, its supervisor intervenes.
     """
     recycle_at: float | None = None
     """The time at which the current process is old enough to be replaced."""
@@ -103,22 +103,24 @@ class MemberView(WireMessage):
     job: JobView | None = None
     """The schedule and runs of the job, or None if the member belongs to a service.
 
-    A job is `serving` while it runs, and else `stopped`. It is `completed` unless it is paused.
+    For a job, the field `state` is `serving` during a run and `stopped` between runs. Between runs, the field
+    `completed` is True unless the job is paused.
     """
     error_rate: float | None = None
-    """The fraction of the member's recent calls that failed.
+    """The fraction of the member's recent calls that failed, or None if it is not known.
 
-    This field, `ejected_at` and `ejection` are as in `LoadView`. No supervisor knows them: `add_error_rates` copies
-    them from there.
+    Only balancers know this field, `ejected_at` and `ejection`. `add_error_rates` copies them from the balancers'
+    `LoadView`.
     """
     ejected_at: float | None = None
     ejection: str = ""
 
     @property
     def display_state(self) -> str:
-        """The member's state as shown to users, which has its own values for jobs and ejected members.
+        """The member's state as it is shown to users.
 
-        A job does not serve, and it is not stopped between its runs.
+        It equals `state`, except that an ejected member is shown as `ejected`, and a job as `running`, `idle` or
+        `paused` instead of `serving` or `stopped`.
         """
         if self.job is None:
             return self.state if self.ejected_at is None else DisplayState.EJECTED.value
@@ -129,7 +131,7 @@ class MemberView(WireMessage):
 
     @property
     def display_since(self) -> float:
-        """The time at which the displayed state began."""
+        """The time at which the member entered the state that `display_state` shows."""
         return self.since if self.ejected_at is None else self.ejected_at
 
     @property
@@ -172,17 +174,17 @@ class AgentView(WireMessage):
     to_replace: tuple[str, ...] = ()
     """The members that a rolling restart or a changed configuration still has to replace."""
     aborted: str = ""
-    """The reason why the last rolling restart was aborted."""
+    """The reason why the agent's last rolling restart was aborted, or empty if it was not."""
     rolling_restarts: int = 0
     """The number of rolling restarts that the agent has had."""
     affected: int = 0
-    """The number of members that the configuration on trial changes."""
+    """The number of the agent's members that must switch to the configuration on trial."""
     changed: int = 0
-    """The number of affected members that already run with the configuration on trial."""
+    """The number of the agent's members that have already switched to the configuration on trial."""
     settles_at: float | None = None
-    """The time at which the first changed member completes its settle time.
+    """The time at which the first changed member will have served long enough for the others to follow.
 
-    It is None if the member has completed it, or does not serve yet.
+    It is None if that time has passed, or if the member does not serve yet.
     """
     is_one_off: bool = False
     """Whether the agent is a one-off step, which other agents wait for until it has completed."""
@@ -207,7 +209,10 @@ class LoadView(WireMessage):
     service: str
     address: str
     standing: str
-    """The status of the location: `pending`, `offered` or `withheld`."""
+    """Whether the balancer gives this location to clients: `offered`, `withheld` or `pending`.
+
+    A location is `pending` until its first health check or load report has arrived.
+    """
     load: float | None
     """The location's load from 0 (idle) to 1 (full), or None if the balancer does not offer it.
 
@@ -224,7 +229,7 @@ class LoadView(WireMessage):
     weight: float | None = None
     """The location's relative weight in the distribution of calls, or None if it is not offered."""
     counts_failures: bool = False
-    """Whether the server reports its failed calls itself, instead of its clients reporting them."""
+    """Whether the count of failed calls comes from the server itself. Otherwise its clients report it."""
     calls: tuple[tuple[str, int, int], ...] = ()
     """The location's call counts, as one tuple of host, ended calls and failed calls per balancer.
 
@@ -283,7 +288,11 @@ class RegistryView(WireMessage):
     store: str
     """The name of the registry's store, either `memory` or `etcd at HOST:PORT`."""
     state: str
-    """The state of the connection to the store: `connecting`, `fallback`, `following` or `degraded`."""
+    """The state of the registry's connection to etcd.
+
+    It is `connecting` (no answer yet), `fallback` (etcd has never answered, so only locations known without it are
+    used), `following` (connected) or `degraded` (connection lost, so the last known locations are used).
+    """
     since: float
     reason: str
     """The reason why the registry cannot use its store, or empty if it can."""
@@ -294,7 +303,7 @@ class RegistryView(WireMessage):
     size_bytes: int | None = None
     """The last known database size of the fullest etcd server, or None if it is unknown.
 
-    This field and the next three are those of `Space`.
+    `used_bytes`, `quota_bytes` and `has_alarm` also describe etcd's database.
     """
     used_bytes: int | None = None
     quota_bytes: int | None = None
@@ -328,14 +337,14 @@ class CoordinationView(WireMessage):
     since: float
     """The time at which etcd last became usable or unusable; see `trouble`."""
     trouble: str
-    """The reason why etcd cannot be used, or empty if it can.
+    """The reason why this host cannot use etcd, or empty if it can.
 
-    Floating members on this host end with the host's lease.
+    If the problem lasts until the host's lease expires, the floating members on this host are stopped.
     """
     unlisted: tuple[str, ...] = ()
-    """The hosts that are online or in this host's configuration, but missing from the agreement in etcd."""
+    """The hosts that are online or configured here, but missing from the cluster's host list in etcd."""
     withheld: tuple[str, ...] = ()
-    """The floating members that this host's configuration has, but the agreement in etcd does not."""
+    """The floating members that are configured on this host, but missing from the shared list in etcd."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -379,9 +388,9 @@ class ConfigurationView(WireMessage):
     former: int | None
     """The history number of the last good configuration, or None if there is none."""
     canary: str = ""
-    """The number of members per changed agent that get the canary configuration, or empty for all.
+    """The number of members of each changed agent that get the new configuration as a canary.
 
-    The others wait until an operator decides.
+    It is empty if all members get it. The remaining members wait until an operator promotes or aborts the canary.
     """
     differs: str = ""
     """The reason why the configuration files are not in force, or empty if they are."""
@@ -425,9 +434,9 @@ class TreeView(WireMessage):
     Floating members may run elsewhere, and are left out.
     """
     to_remove: tuple[str, ...] = ()
-    """The members that still exist although the latest configuration does not have them."""
+    """The members that the latest configuration removes, but that have not been removed yet."""
     floating: tuple[str, ...] = ()
-    """The floating members of the configuration in force on all hosts, without one-off steps."""
+    """The names of all floating members that are configured, wherever they run, except one-off steps."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -438,7 +447,11 @@ class HostView(WireMessage):
     address: str
     """The `host:port` of the host's actor system."""
     state: str
-    """The state of the host: `here`, `awaited`, `joined` or `lost`."""
+    """The state of the connection to this host.
+
+    It is `here` (the local machine), `awaited` (nothing received from it yet), `joined` (online) or `lost` (it was
+    online, but is silent or has left).
+    """
     since: float
     reason: str
     tree: TreeView | None = None
@@ -495,9 +508,9 @@ def build_member_view(
 
 
 def mark_member_unknown(member: MemberView, silent_actor: str, *, since: float) -> MemberView:
-    """Return a copy of a member's view in state unknown, because its supervisor or the prober is silent.
+    """Return a copy of a member's status with the state `unknown`, because an actor does not answer.
 
-    `silent_actor` is `its supervisor` or `the prober`.
+    `silent_actor` names that actor for the user. It is the text `its supervisor` or `the prober`.
     """
     reason = f"{silent_actor} does not answer; was {member.display_state.replace('_', ' ')}"
     return replace(

@@ -1,1 +1,1 @@
-"""The metrics actor, which serves the cluster's metrics to Prometheus."""
+"""The package with the actor that serves Prometheus metrics, and the functions that build them."""

@@ -44,9 +44,9 @@ Usually it takes milliseconds.
 """
 
 BALANCER_ANSWER_TIMEOUT_S = 1.0
-"""The seconds for which a metrics page waits for the loads from a hanging balancer.
+"""The seconds for which the metrics actor waits for the balancer to report the members' loads.
 
-After that, the page has no loads.
+After that, it serves the metrics without the loads.
 """
 
 
@@ -140,9 +140,9 @@ class MetricsActor(ProcessActor):
         return await self._group_metrics.fetch_metrics()
 
     async def _request_tree_metrics(self) -> str:
-        """Return the metrics of the supervision tree as text.
+        """Have the actor fetch the cluster's state from the root, and return the resulting metrics as text.
 
-        The actor asks the root once for all clients that wait.
+        HTTP clients that ask at the same time share one request to the root.
         """
         if self._pending_metrics_page is None:
             self._pending_metrics_page = asyncio.get_running_loop().create_future()

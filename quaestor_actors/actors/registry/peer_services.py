@@ -1,7 +1,7 @@
 """Supplies the registry with the services that peer group members on this machine have registered.
 
-The peers daemon holds these services. The first such member starts the daemon; until then, this module polls for its
-socket, and imports nothing.
+The peers daemon has the list of these services, but it starts only when the first process joins a group. Until then,
+this module polls for the daemon's socket, and does not import the code that talks to it.
 """
 
 from __future__ import annotations
@@ -39,7 +39,8 @@ class PeerServices:
         `poll_daemon` starts polling for it.
 
         Args:
-            owner: the registry. It calls `handle_wakeup` with the keys POLL_KEY and FORGET_KEY.
+            owner: the registry. It calls `handle_wakeup` with the keys `DAEMON_POLL_WAKE_KEY` and
+                `FORGET_SERVICES_WAKE_KEY`.
             tls: how clients connect to services by TLS, by service name.
             on_change: called after each change of `services`.
         """

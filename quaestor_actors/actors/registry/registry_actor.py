@@ -1,10 +1,10 @@
 """The registry actor, which knows the locations at which all services run.
 
-The agents send it their registrations. It writes them into the store, and sends its subscribers, the balancers, every
-change of these registrations and of those that other clusters have in the store.
+The agents send it their registrations, and it writes them to the store. It sends the balancers every change in the
+store, including the registrations of other clusters.
 
-With etcd it has a process of its own, because a process that uses gRPC must not start members. Without etcd it shares a
-process with the agents' supervisors, and saves 8 MB.
+With etcd, the actor has its own process, because a process that uses gRPC must not start members. Without etcd, it
+shares a process with the agents' supervisors, which saves 8 MB.
 """
 
 from __future__ import annotations

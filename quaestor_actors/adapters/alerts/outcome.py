@@ -1,4 +1,4 @@
-"""The outcome of an attempt to deliver an alert."""
+"""Defines the result and the error with which an alert's sender reports an attempt to deliver it."""
 
 from __future__ import annotations
 

@@ -82,7 +82,7 @@ class DeliveryAttempt:
 
 
 def _deliver_and_exit(receiver: ReceiverSpec, message: AlertMessage, answer: TextIO) -> NoReturn:
-    """Deliver an alert, write the outcome to the file `answer`, and exit the process."""
+    """Deliver an alert in the forked process, write the outcome as JSON to the given file, and exit."""
     code = 1
     try:
         os.setsid()

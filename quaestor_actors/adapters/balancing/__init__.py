@@ -1,1 +1,1 @@
-"""The balancer's gRPC server and its monitoring of all locations, independent of the balancer actor."""
+"""Serves the balancer's gRPC API, and monitors the health and load of all locations, without using actors."""

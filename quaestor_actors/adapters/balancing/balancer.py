@@ -1,11 +1,14 @@
 """Runs the balancer, with one thread that monitors all locations and gRPC's thread that answers clients.
 
-`BalancerServer` is for the owner on another thread. `_BalancerEngine` runs on the loop of the first thread. It passes
-events to `core.balancing`, which decides, and performs the effects. Requests come on gRPC's thread. Events and requests
-run one at a time, so each sees a complete view.
+`BalancerServer` is the interface that the balancer actor calls from its own thread. `_BalancerEngine` runs on the
 
-The way of a request: `frontend.Frontend` -> `_BalancerEngine.discover_top` -> `core.balancing.live_view.discover_top`
--> the kept order in `core.balancing.ranking`.
+monitoring thread's event loop: it passes events to the pure logic in `core.balancing`, and performs the effects.
+
+Events and client requests are handled one at a time, so none of them sees a half-updated list of locations.
+
+A request goes through `frontend.Frontend`, `_BalancerEngine.discover_top` and
+
+`core.balancing.live_view.discover_top` to the sorted locations that `core.balancing.ranking` maintains.
 """
 
 from __future__ import annotations
@@ -100,9 +103,9 @@ Load requests are more frequent, and find a hung location first.
 """
 
 MAX_RECONNECTS_TO_FIND_SUCCESSOR = 3
-"""The maximum number of reconnects to find a replacement process on a service's last usable port.
+"""The maximum number of reconnects when a service's last usable location reports NOT_SERVING.
 
-They are made when that location says NOT_SERVING. While two processes listen, a connection may reach either.
+The member may be handing its port over to its successor, and a new connection may reach either process.
 """
 
 LONG_POLL_RELEASE_DELAY_S = 0.02
@@ -121,15 +124,15 @@ Waking the loop for each hand-out would take longer than the answer itself.
 """
 
 FLUSH_INTERVAL_PER_FRONTEND_S = 0.002
-"""The seconds between two batches of hand-outs, per other frontend that must be sent them.
+"""The seconds between two broadcasts of a frontend's hand-outs, for each other frontend that gets them.
 
-So each frontend gets equally many messages, however many frontends there are.
+The interval thus grows with the number of frontends, and the rate of messages per frontend stays the same.
 """
 
 MAX_HAND_OUT_BROADCAST_BURST = 16
-"""The number of hand-out messages that may be sent to other frontends in a burst, without delay.
+"""The number of messages about hand-outs that a frontend may send to the others before it is throttled.
 
-So clients that come at the same moment get different locations.
+Sending the first ones at once lets simultaneous clients of different frontends get different locations.
 """
 
 
@@ -165,9 +168,9 @@ class LocationStatus:
     """The number of hand-outs of this location that its last load report does not include yet."""
     report_age_s: float | None
     weight: float | None = None
-    """The location's weight for xDS clients, or None if the location is not offered.
+    """The location's load-balancing weight, or None if the location is not offered.
 
-    Without xDS this is the request capacity, which divides the load.
+    It is the weight that xDS clients get. Without xDS, it is the number of requests that the location can handle.
     """
     errors: MemberErrorStats = field(default_factory=MemberErrorStats)
     counts_failures: bool = False
@@ -232,7 +235,7 @@ class BalancerServer:
         self._port = spec.port
 
     def start(self) -> int:
-        """Start the thread, listen, and return the port. The balancer reports NOT_SERVING until its first view.
+        """Start the thread, listen, and return the port. Health is NOT_SERVING until all locations are checked.
 
         Raises:
             ConflictError: The port is taken; the message names the port and its process.
@@ -261,9 +264,9 @@ class BalancerServer:
         self._loop.post(lambda: self._engine.apply_registry_change(event))
 
     def find_objections(self, questions: Sequence[SuccessorOfferQuery]) -> tuple[str, ...]:
-        """Return, for each location to be replaced, what clients would lose by that, or an empty text.
+        """Return, for each planned replacement of a location, why it would harm clients now, or an empty text.
 
-        The answers take all earlier changes into account.
+        The answers take all earlier changes of the registrations into account.
         """
         return self._loop.call(self._engine.find_objections(questions)).result()
 
@@ -396,7 +399,7 @@ class _BalancerEngine:
 
     @property
     def has_registrations(self) -> bool:
-        """Whether the registry has sent its locations."""
+        """Whether the balancer has received the list of locations from the registry since its start."""
         return self._has_registrations
 
     def discover(self, *, scope: str, service_name: str, max_count: int) -> tuple[Location, ...]:
@@ -492,7 +495,7 @@ class _BalancerEngine:
         self._apply_event(event)
 
     async def find_objections(self, questions: Sequence[SuccessorOfferQuery]) -> tuple[str, ...]:
-        """Return, for each location to be replaced, what clients would lose by that, or an empty text."""
+        """Return, for each planned replacement of a location, why it would harm clients now, or an empty text."""
         if self.frontend.state is FrontendState.WAITING:
             # Clients still use what the previous balancer has told them.
             return ("has not checked all locations since its start",) * len(questions)

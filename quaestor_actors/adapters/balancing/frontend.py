@@ -170,7 +170,7 @@ class Frontend:
 
 
 class _DiscoveryRequest(NamedTuple):
-    """A discovery request."""
+    """A client's parsed request for the locations of a service, with the time at which it arrived."""
 
     scope: str
     service_name: str
@@ -184,9 +184,9 @@ class _PendingPoll:
 
     request: service_discovery_pb2.PollServiceRequest
     response: Future[bytes | None] | None = None
-    """The future of the encoded response, which is set when the event loop gets the request.
+    """A future for the serialized response, or None until the request has been passed to the event loop.
 
-    It yields None if the balancer has not yet checked all locations.
+    The future's result is None if the balancer cannot answer because it has not checked all locations yet.
     """
 
 

@@ -1,12 +1,14 @@
 """Lets balancer frontends that share a port tell each other which locations they gave to clients.
 
-So they send their clients to different locations.
+Without this, they would all send their clients to the same location. They also forward their clients' reports of
 
-They also pass on the reports of their clients, so that all of them eject the same members.
+failed calls, so that all frontends eject the same members.
 
-Each frontend has a datagram socket, named by its number, in a directory that only its user can enter. Messages to a
-frontend that is restarting are lost. That does no harm, because the workers' reports soon include the same requests. A
-socket receives nothing after its file was removed, so each frontend checks its own file and makes it again.
+Each frontend has a Unix datagram socket, named by its number, in a directory that only its user can enter. Messages to
+
+a frontend that is restarting are lost. That does no harm, because the members' load reports soon include the same
+
+requests. A socket receives nothing once its file is removed, so each frontend checks its file and recreates it.
 """
 
 from __future__ import annotations
@@ -91,7 +93,7 @@ class HandOutExchange:
         self._ensure_socket()
 
     def _ensure_socket(self) -> None:
-        """Create the socket if it or its file is missing, and schedule the next check in a second."""
+        """Create this frontend's Unix socket again if it or its file is missing, and repeat the check each second."""
         self._socket_check_timer = asyncio.get_running_loop().call_later(_SOCKET_CHECK_INTERVAL_S, self._ensure_socket)
         if self._is_socket_reachable():
             return
@@ -203,9 +205,9 @@ def _encode_hand_outs(hand_outs: Counter[Location]) -> Iterator[bytes]:
 
 
 def _encode_report(report: ClientReport) -> Iterator[bytes]:
-    """Yield a client's report as datagrams, each under a client name of its own.
+    """Split a client's report of its calls into datagrams for the other frontends.
 
-    The names must differ because a report replaces the previous one of its client.
+    Each part gets a different client name, because the receiver replaces an earlier report with the same name.
     """
     places = [
         (

@@ -67,19 +67,20 @@ def _load_grpc_internals() -> _GrpcInternals | None:
 _GRPC_INTERNALS = _load_grpc_internals()
 
 _GRPC_SUBMIT_ARGUMENT_COUNT = 7
-"""The number of arguments that gRPC's server passes to its thread pool with each call.
+"""The number of arguments after `fn` with which known gRPC versions call a thread pool's `submit`.
 
-They are another function, and its six arguments.
+They are gRPC's private function that runs a handler, and that function's six arguments.
 """
 
 
 class InlineExecutor(ThreadPoolExecutor):
-    """Runs a unary method as soon as its request has arrived, on the thread on which gRPC receives events.
+    """A thread pool for gRPC's server that runs unary RPC handlers directly on gRPC's own thread.
 
-    Such a method must not block, because gRPC receives nothing else meanwhile.
+    This saves the switch between threads. The handlers must not block, because gRPC receives nothing else meanwhile.
 
-    For this, it has to know what gRPC passes to a pool, which is no public interface. With a version of gRPC that has
-    another one, the methods run on this pool's threads: everything works, but each answer takes longer.
+    The class depends on the private arguments that gRPC passes to a pool. If a version of gRPC passes other ones, the
+
+    handlers run on the pool's threads as usual: everything works, but each answer takes longer.
     """
 
     def __init__(self, gate: RequestGate | None = None) -> None:
@@ -93,7 +94,7 @@ class InlineExecutor(ThreadPoolExecutor):
     def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
         """Start receiving a call's request, and run its handler on gRPC's thread when the request arrives.
 
-        `fn` runs the first of the other arguments in the call's context.
+        gRPC calls this for each RPC. `fn` is its wrapper that calls `args[0]` in the context of that RPC.
         """
         if (grpc_own := _GRPC_INTERNALS) is None or len(args) != _GRPC_SUBMIT_ARGUMENT_COUNT:
             self._run_through_gate(lambda: super(InlineExecutor, self).submit(fn, *args, **kwargs), None)

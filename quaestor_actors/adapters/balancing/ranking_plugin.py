@@ -44,10 +44,11 @@ _TEST_CANDIDATES: Final = tuple(
     )
     for host, port, requests, rate in (("a", 1, 9, 0.1), ("b", 1, 5, None), ("c", 1, 2, 0.5), ("c", 2, 2, 0.5))
 )
-"""Sample locations with which a user's ranking is tested for being a total order.
+"""Sample locations with which a user's ranking is tested for giving a consistent order.
 
-The first three form a cycle if a ranking compares rates where both have one, and requests otherwise. The last two have
-equal loads, and a ranking must decide between them, too.
+The first three catch a ranking that compares load rates if both locations have one, and request counts otherwise:
+
+it would order them in a circle. The last two have equal loads, and test that a ranking breaks ties.
 """
 
 NO_MODULE_EXIT_CODE = 3
@@ -83,7 +84,7 @@ def load_ranking(name: str, *, recently_used_timeout_s: float, seed: int = 0) ->
 
 
 def load_ranking_or_default(spec: BalancerSpec, *, seed: int = 0) -> Ranking:
-    """Return the ranking that the specification names, or `LeastLoaded` if it cannot be loaded any more.
+    """Return the ranking that the configuration names, or `LeastLoaded` if it cannot be loaded any more.
 
     The ranking was usable when the configuration was read. If its package was removed since, the balancer should use
     another order and log the error, instead of crashing again and again.

@@ -20,11 +20,11 @@ from quaestor_actors.rpc.service_discovery_pb2 import PollServiceRequest, PollSe
 
 LONG_POLL_TIMEOUT_S = 1.0
 LONG_POLL_NO_LOADS_TIMEOUT_S = 3.0
-"""The maximum seconds that a long poll is held if clients need no current loads of the service.
+"""The maximum seconds that a long poll is held for a service whose clients need no current load figures.
 
-For other services the maximum is `LONG_POLL_TIMEOUT_S`.
+For other services the maximum is the shorter `LONG_POLL_TIMEOUT_S`. A longer wait saves requests, each of which costs
 
-The next request brings the client's next report. Each request costs a Python client as much as several calls.
+a Python client as much as several calls. But it also delays the client's next report, which comes with its next poll.
 """
 
 RESPONSE_CACHE_S = 0.05

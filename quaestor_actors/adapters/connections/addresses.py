@@ -15,7 +15,7 @@ from quaestor_actors.adapters.connections.tcp import describe_connection_error, 
 ADDRESS_TTL_S = 30.0
 """The seconds for which a resolved IP address is cached as fresh.
 
-The next request then gets the address once more, and starts a lookup.
+After that, a request still gets the cached address at once, but also starts a new lookup in the background.
 """
 
 FAILED_LOOKUP_TTL_S = 1.0

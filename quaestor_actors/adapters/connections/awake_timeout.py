@@ -11,7 +11,10 @@ from types import TracebackType
 from typing import Self
 
 SLEEP_SLICE_COUNT = 4
-"""The number of short sleeps into which a sleep is split, to notice when the process was suspended."""
+"""The number of equal parts into which `sleep_awake` splits a sleep.
+
+A part that takes far too long shows that the process was suspended, and is then repeated.
+"""
 
 SLEEP_SLICE_TOLERANCE_S = 0.1
 """The seconds beyond twice its length that a short sleep may take before it counts as a suspension."""

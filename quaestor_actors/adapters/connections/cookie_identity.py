@@ -40,7 +40,7 @@ _NOT_VALID_BEFORE = datetime(1970, 1, 1, tzinfo=UTC)
 _NOT_VALID_AFTER = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
 """The certificate expiry date that means "never expires" (RFC 5280, 4.1.2.5).
 
-So no clock can be wrong, and only a change of the cookie ends the use.
+So a host with a wrong clock still accepts the certificates. Only changing the cookie invalidates them.
 """
 _HKDF_INFO = b"quaestor-actors authority between hosts 1"
 

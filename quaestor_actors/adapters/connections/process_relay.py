@@ -35,7 +35,9 @@ never accepts.
 FIRST_ACCEPT_TIMEOUT_S = 0.02
 """The seconds that the relay's first connection attempt waits for any process to accept it.
 
-A later one may wait as long as all before it together: the right process may be busy, or another one may hang.
+Each later attempt may wait as long as all earlier ones together. The wait starts short because a wrong process may
+
+hang, and grows because the right one may be busy.
 """
 
 FIRST_ACCEPT_POLL_DELAY_S = 0.0005

@@ -1,4 +1,4 @@
-"""gRPC connections to the servers that quaestor watches."""
+"""Opens gRPC channels to monitored servers, explains their errors, and limits how many connect at once."""
 
 from __future__ import annotations
 
@@ -158,7 +158,7 @@ class ConcurrentConnectLimiter:
     def __init__(self, limit: int) -> None:
         """Set the number of services that may connect at the same time.
 
-        A request above the limit has to wait until it is alone.
+        A caller with more services than this limit is admitted only when nobody else is connecting.
         """
         self._limit = limit
         self._connecting_count = 0

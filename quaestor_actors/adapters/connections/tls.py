@@ -49,9 +49,11 @@ A server checks only when a client connects.
 """
 
 CERTIFICATE_SWAP_DELAY_S = 0.5
-"""The time in which a port accepts no new connection before its certificate is replaced.
+"""The seconds for which a port holds back new connections before it switches to a new certificate.
 
-A connection that has just begun needs microseconds. The rest is for an overloaded machine.
+gRPC crashes if it frees the old certificate while a connection is starting with it. Such a start needs microseconds;
+
+the rest of the delay is for an overloaded machine.
 """
 
 _CREDENTIALS_CACHE_SIZE = 32
@@ -99,7 +101,7 @@ class _UnusableTlsFileError(Exception):
 def load_server_certificate(
     spec: BalancerSpec, *, ca_certificate_file: str | None = None, clock: Callable[[], float] = time.monotonic
 ) -> ServerCertificate | None:
-    """Return the balancer's certificate, or None for plain text if the specification names none.
+    """Return the balancer's certificate, or None for plain text if the configuration names none.
 
     Args:
         spec: With `enforce_mutual_tls`, clients must present a trusted certificate.

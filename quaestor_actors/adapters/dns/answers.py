@@ -260,9 +260,9 @@ class DnsResponder:
 def _to_wire(response: dns.message.Message, longest: int) -> bytes:
     """Serialize a DNS response, truncated to the records that fit into `longest` bytes.
 
-    Of too many SRV records, the same ones are kept each time.
+    If not all SRV records fit, every response keeps the same ones. A changing choice would disturb HAProxy, which
 
-    HAProxy drops each server that an answer lacks, and needs a second for each new one.
+    drops each server that is missing from an answer, and needs a second to start using a new one.
     """
     write = partial(response.to_wire, max_size=longest, prefer_truncation=True, want_shuffle=False)
     wire = write()

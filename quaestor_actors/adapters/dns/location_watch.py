@@ -34,7 +34,7 @@ _NO_GRPC_DETAIL = "accepts connections, but speaks no gRPC: only DNS names it"
 
 @dataclass(slots=True, kw_only=True)
 class _UnconfirmedLocation:
-    """A location that its cluster finds healthy, and that has not answered by gRPC."""
+    """A registered location that has not answered by gRPC yet, and so may use another protocol."""
 
     target: HealthTarget
     report: HealthReport[Registration] | None = None

@@ -1,4 +1,4 @@
-"""The sockets of the DNS server: UDP, and TCP for long answers."""
+"""Listens for DNS queries over UDP and TCP, and passes them to the `DnsResponder` for their answers."""
 
 from __future__ import annotations
 

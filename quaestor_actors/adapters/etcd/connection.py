@@ -244,7 +244,7 @@ class EtcdConnection:
 def _consume_exception(answer: asyncio.Future[Any]) -> None:
     """Retrieve a future's exception, so that asyncio does not report it as unhandled.
 
-    The future may have lost its caller.
+    This is needed if the code that awaited the future has stopped waiting for it.
     """
     if not answer.cancelled():
         answer.exception()
@@ -337,7 +337,7 @@ _TOO_BUSY_TEXT = "too many requests"
 _TOO_LARGE_TEXTS = ("request is too large", "grpc: received message larger than max")
 """The error messages with which etcd refuses a request that is too large.
 
-gRPC uses its own message for 512 KB more than etcd allows.
+The second one comes from etcd's gRPC layer, for a request that exceeds etcd's limit by more than 512 KB.
 """
 _NO_SPACE_TEXT = "mvcc: database space exceeded"
 _REQUEST_ERROR_CODES = frozenset(
@@ -372,9 +372,9 @@ def is_connection_lost(error: grpc.aio.AioRpcError) -> bool:
 
 
 def has_leader_changed(error: grpc.aio.AioRpcError) -> bool:
-    """Return whether a change of etcd's leader has interrupted a read.
+    """Return whether a gRPC error says that a read failed because etcd elected a new leader.
 
-    The server knows the new leader, so no failover is needed.
+    The same server can answer the next request, so the client need not switch to another one.
     """
     return _extract_details(error) == "leader changed"
 

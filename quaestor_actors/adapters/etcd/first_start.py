@@ -1,7 +1,10 @@
 """Detects etcd data whose write-ahead log is missing, and cleans up after an interrupted first start.
 
-etcd creates its database, then its log, and only then writes the members into the log. It takes any log for data of an
-earlier start. So after a kill in between, it would run without members for good, and never serve.
+At its first start, etcd creates its database, then its log, and only then writes the list of members into the log. If
+
+it is killed in between, the next start finds a log and assumes that the setup is complete. etcd would then run
+
+without any members, and never serve.
 """
 
 from __future__ import annotations

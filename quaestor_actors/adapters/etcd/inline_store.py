@@ -14,9 +14,9 @@ from quaestor_actors.core.store import Store
 from quaestor_actors.core.store_requests import StoreRequest
 
 LOOP_ITERATIONS_PER_REQUEST = 8
-"""The number of event loop iterations that are run after each store request.
+"""The number of event loop iterations that are run after each store request, so that its tasks finish.
 
-The request is answered in the first, and a watch reports it two later.
+The request is answered in the first iteration, and a watch reports the change two iterations later.
 """
 
 

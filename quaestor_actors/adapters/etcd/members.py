@@ -105,7 +105,7 @@ class EtcdAdminClient(EtcdStore):
                     raise
 
     async def wait_for_defragmentation(self) -> None:
-        """Wait for the end of a defragmentation that a previous leader has asked for."""
+        """Wait until the etcd server has finished any running defragmentation, by sending it a read."""
         async with self._use_connection(DEFRAGMENT_TIMEOUT_S) as connection:
             request = etcdrpc.RangeRequest(key=_UNUSED_KEY, serializable=True)
             await connection.call_unary(connection.kv.Range, request, timeout_s=DEFRAGMENT_TIMEOUT_S)
@@ -121,7 +121,7 @@ class EtcdAdminClient(EtcdStore):
             )
 
     async def write_empty_entries(self, count: int) -> None:
-        """Add entries to etcd's log that change no key and no revision."""
+        """Lengthen etcd's Raft log by `count` entries that change no data, by deleting a key that does not exist."""
         request, left = etcdrpc.DeleteRangeRequest(key=_UNUSED_KEY), iter(range(count))
 
         async def write() -> None:

@@ -1,8 +1,12 @@
 """Writes a backup into etcd, while its groups and its cluster run.
 
-First the restore leads all groups (`core.backup.elections`). Then it takes `keys.RESTORING_KEY`, which keeps members
-from writing and other restores out, and raises the offset (`core.revision_offset`). Then it writes what differs, always
-on the condition that it still has that key. So it leaves nothing behind that a repetition would not correct.
+First the restore becomes the leader of all groups (`core.backup.elections`). Then it creates `keys.RESTORING_KEY`, a
+
+lock that keeps members from writing and other restores out. With it, the restore increases the offset that is added to
+
+fencing tokens (`core.revision_offset`). Then it writes the values that differ from the backup, each on the condition
+
+that it still holds the lock. If a restore is interrupted, running it again corrects everything.
 """
 
 from __future__ import annotations
@@ -43,7 +47,7 @@ class BackupRestorer:
     def __init__(self, backup: Backup, *, by: str) -> None:
         """Prepare the restore of a backup, without changing anything yet.
 
-        `by` names the user in the reasons that leaders get.
+        `by` names the user who runs the restore. Group leaders are told that name when they are asked to step down.
         """
         self._backup = backup
         self._requester = by
@@ -93,9 +97,9 @@ class BackupRestorer:
                 await self._etcd.keep_alive(self._lease)
 
     async def _acquire_leadership(self) -> None:
-        """Take over the leadership of all groups, and create the key that signals a running restore.
+        """Become the leader of all groups, and then create the etcd key that locks out other writers.
 
-        Leaders may save their work until then.
+        Until that key exists, the previous leaders can still save their work.
         """
         give_up_at = time.monotonic() + LEADERSHIP_TAKEOVER_TIMEOUT_S
         while True:
@@ -124,9 +128,10 @@ class BackupRestorer:
             await asyncio.sleep(POLL_INTERVAL_S)
 
     async def _write_job_and_step_records(self, cluster: str, jobs: Mapping[str, JobHistory]) -> None:
-        """Write the records of floating jobs and one-off steps, and raise the revision offset with each batch.
+        """Write the backup's records of floating jobs and one-off steps to etcd.
 
-        A host reads a job's record only when the job gets another token.
+        Each batch also increases the fencing tokens, because a host reads a job's record again only when its token
+        changes.
         """
         records = {
             cluster_keys.build_job_record_key(cluster, Slot(agent, 1)): format_job_record(each)
@@ -146,9 +151,9 @@ class BackupRestorer:
     async def _write_and_raise_revision_offset(
         self, operations: Sequence[Operation], key: str, condition: Condition
     ) -> bool:
-        """Raise the revision offset in a key, in one transaction with some operations.
+        """Perform some operations, and increase the fencing-token offset stored at `key`, in one transaction.
 
-        Return whether that is known to have succeeded.
+        Return whether the transaction is known to have succeeded.
         """
         listing = await call_with_retries(partial(self._etcd.get, key))
         entries = {entry.key: entry for entry in listing.entries}

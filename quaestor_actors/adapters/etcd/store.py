@@ -1,12 +1,18 @@
-"""The shared store in etcd, through its API v3.
+"""Implements the shared key-value store on etcd, through etcd's API v3.
 
-It uses the generated stubs of the package `etcd-sdk-python` (imported as `pyetcd`) with `grpc.aio`, and not the
-package's own client. That uses threads, and fails in outages: it avoids an endpoint for minutes after one error, its
-watches end silently or block each other, it reports success for keeping a dead lease alive, and it never renews an
-expired token.
+It uses the generated stubs of the package `etcd-sdk-python` (imported as `pyetcd`) with `grpc.aio`. The package's own
 
-The store uses one endpoint at a time. When that fails, the store closes the connection, watches included, and the next
-call goes to the next endpoint. It repeats no call, except after an expired login: the caller knows what to repeat.
+client is not used, because it needs threads and fails in outages: it avoids an endpoint for minutes after one error,
+
+its watches end silently or block each other, it reports success for renewing an expired lease, and it never renews an
+
+expired auth token.
+
+The store uses one endpoint at a time. When that endpoint fails, the store closes the connection, watches included, and
+
+the next call goes to the next endpoint. The store retries a call only after an expired login. All other retries are
+
+left to the caller, which knows what is safe to repeat.
 """
 
 from __future__ import annotations
@@ -65,19 +71,21 @@ RESPONSE_TIMEOUT_S = 2.0
 WRITE_TIMEOUT_S = 1.0
 """The timeout of a write to etcd, in seconds.
 
-A write that was sent to a lost leader is never answered; an election and a retry take longer.
+It is short because a write that went to a failed etcd leader is never answered, and the election of a new leader
+
+and the retry take more time after it.
 """
 
 LEASE_CONFIRMATION_TTL_DIVISOR = 3
-"""The divisor of a lease's TTL that gives the minimum timeout for etcd's majority to confirm a renewal.
+"""The number by which a lease's TTL is divided to get the minimum timeout for confirming a renewal.
 
-With less time, a slow disk could cause a failover.
+The confirmation is a read that most etcd servers must agree on. With less time, a slow disk could cause a failover.
 """
 
 MAX_LEASE_CONFIRMATION_ATTEMPTS = 3
-"""The maximum number of attempts to have etcd's majority confirm the renewal of a lease.
+"""The maximum number of attempts to renew a lease and confirm that the current etcd leader has done it.
 
-The leader may change between two calls, unknown to a server.
+An attempt fails if etcd changes its leader between the renewal and the confirmation.
 """
 
 MAX_PAGE_KEYS = 5_000
@@ -261,7 +269,7 @@ class EtcdStore:
     async def keep_alive(self, lease: int) -> float:
         """Renew a lease for its full time to live, and return that time in seconds.
 
-        One server answers this call: the leader, or a previous leader. Before 3.5.13 and 3.4.31, a leader whose disk
+        Only one server answers a renewal, and it may be a former leader. Before 3.5.13 and 3.4.31, a leader whose disk
         hangs keeps confirming leases that the others have ended under a new leader. So the store then asks a majority
         whether the leader is still the same. Only then does the answer count, be it yes or no.
 
@@ -362,9 +370,9 @@ class EtcdStore:
             return ""
 
     async def _warn_of_known_version_bugs(self, connection: EtcdConnection) -> None:
-        """Log the known bugs of the server's version, once for each version.
+        """Log the known bugs of the etcd server's version, once for each version.
 
-        An etcd at a Unix socket belongs to the peers daemon, which starts it in such a way that they do no harm.
+        An etcd at a Unix socket is skipped: the peers daemon runs it, and starts it so that these bugs do no harm.
         """
         if connection.is_local:
             return
@@ -401,11 +409,11 @@ class EtcdStore:
                 raise
 
     async def _read_sole_member_term(self) -> int | None:
-        """Return the Raft term if the server is the only member of its etcd cluster, else None.
+        """Return etcd's Raft term if this server is the only one in its etcd cluster, else None.
 
-        The result is also None if the server does not list its members.
+        The result is also None if the server does not list its members. A single server cannot lose the leadership,
 
-        No other server can replace it, so its own answer counts. A read could hang with its disk.
+        so its own answer is reliable. That spares the caller a confirming read, which could hang on a slow disk.
         """
         if self._has_other_members:
             return None

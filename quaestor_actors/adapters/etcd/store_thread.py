@@ -122,7 +122,7 @@ class StoreRequestExecutor:
         self._encoded_lease_owner = None if owner is None else owner_record.encode_owner(owner)
         self._send_event = on_event
         self._watch_tasks: list[asyncio.Task[None]] = []
-        """The tasks that currently list or watch the keys, including the watch's last check."""
+        """The task that lists or watches the keys, and the latest task that lists them again to verify the watch."""
         self._log = logging.getLogger("store")
 
     @property
@@ -293,9 +293,9 @@ def build_watch_failure_event(number: int, error: StoreError) -> ListOrWatchFail
 async def receive_event(
     events: asyncio.Queue[follower.KeyWatcherEvent], state: follower.KeyWatcherState
 ) -> follower.KeyWatcherEvent:
-    """Wait for the next store event of a `KeyWatcherState`, or return `ClockAdvanced` at its next deadline.
+    """Wait for the next event in the queue, or return `ClockAdvanced` when the key watcher's next deadline comes.
 
-    The follower must hold no lease, and count by the loop's clock.
+    The key watcher must hold no lease, and its times must be those of the event loop's clock.
     """
     try:
         async with asyncio.timeout_at(min(follower.list_deadlines(state), default=None)):

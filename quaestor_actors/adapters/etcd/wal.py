@@ -1,7 +1,9 @@
-"""Reads from etcd's write-ahead log its member, its version, and whether there was ever a leader.
+"""Parses etcd's write-ahead log to find its member ID, its etcd version, and whether a leader was ever elected.
 
-The format is the same in etcd 3.4 to 3.6 (`server/storage/wal`): records, each a protobuf message behind its length.
-The first two are a checksum and the identity.
+The format is the same in etcd 3.4 to 3.6 (`server/storage/wal`). A file is a sequence of records, each a length
+followed
+
+by a protobuf message. The first record holds a checksum, and the second the IDs of the member and its cluster.
 """
 
 from __future__ import annotations
@@ -37,9 +39,9 @@ _CLUSTER_VERSION_V2_KEY: Final = b"/0/version"
 _CLUSTER_VERSION_FIELD_NUMBER: Final = 1300
 """The protobuf field number of `cluster_version_set`, which sets the cluster's version from etcd 3.6 on."""
 _VERSION_REQUEST_PATTERN: Final = re.compile(_CLUSTER_VERSION_V2_KEY + rb"|\xa2\x51")
-"""The pattern that quickly finds the log records that may set the cluster's version.
+"""The byte pattern that quickly finds the log records that may set the etcd cluster's version.
 
-Both forms of that request match, and few others. Decoding all records would take seconds.
+It matches both the old and the new form of such a record, and few others. Decoding all records would take seconds.
 """
 _MAX_VERSION_RECORD_BYTES: Final = 128
 
@@ -76,9 +78,9 @@ def read_data_owner(directory: Path) -> EtcdDataOwner | None:
 
 
 def has_had_leader(directory: Path) -> bool:
-    """Return whether a write-ahead log shows that its member may have confirmed anything to a leader.
+    """Return whether an etcd member's write-ahead log shows that it has ever worked under an elected leader.
 
-    A log that cannot be read counts as showing that.
+    Such a member may have acknowledged writes. If the log cannot be read, the result is True.
     """
     try:
         oldest = min(directory.glob("*.wal"))

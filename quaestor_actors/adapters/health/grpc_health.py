@@ -54,7 +54,7 @@ from quaestor_actors.util.backoff import grow_delay
 MAX_CONNECTING_SERVICES = 128
 """The maximum number of services whose first health check may run at the same time.
 
-With thousands at once, their answers would come after the timeout.
+If thousands of checks started at once, their answers would be read only after the timeout.
 """
 
 CONNECT_PERMIT_TIMEOUT_S = 0.5
@@ -66,7 +66,9 @@ A server counts until it has reported the health of all its services.
 MAX_SERVICES_PER_CONNECTION = 32
 """The maximum number of services whose health is watched over one connection.
 
-Each may take three streams, including its load, and some servers (Kestrel) allow 100 by default.
+Each service may need three HTTP/2 streams, including the one for its load reports. Some servers, such as .NET's
+
+Kestrel, allow only 100 streams per connection by default.
 """
 
 MIN_RECONNECT_DELAY_S = 0.02
@@ -97,9 +99,9 @@ RECONNECT_TIMEOUT_S = 1.0
 """The seconds in which a server that has ended its connection must accept a new one, or it is lost."""
 
 FIRST_ANSWER_TIMEOUT_S = 0.5
-"""The seconds after which a reconnected server that has answered no health check counts as busy.
+"""The seconds after which a server counts as busy if it has reconnected but answered no health check.
 
-This is short, because the server has to be back within the response timeout.
+Until then it still counts as unreachable. The time is short, because that must end within the response timeout.
 """
 
 MIN_LIVENESS_TIMEOUT_S = 2.0
@@ -218,7 +220,7 @@ class HealthReport(Generic[Key]):
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class _SharedConnection(Generic[Key]):
-    """A connection and the targets that share it."""
+    """One gRPC connection for health checks, with its task and the monitored targets that use it."""
 
     link: HealthLink
     task: asyncio.Task[None]

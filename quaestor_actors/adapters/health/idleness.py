@@ -1,7 +1,8 @@
 """Finds out when a server has no running requests, by polling its load.
 
-The agent uses this for a server that it wants to stop and that gets no new requests. A missing answer must not delay
-the stop, so a service that does not report its load counts as idle. A live service that is too busy to answer does not.
+An agent's supervisor uses this before it stops a server that gets no new requests. A missing answer must not delay the
+stop, so a service that does not report its load counts as idle. But a live service that is too busy to answer counts as
+busy.
 """
 
 from __future__ import annotations

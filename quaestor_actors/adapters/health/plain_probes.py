@@ -74,9 +74,10 @@ The delay doubles after each check, and never exceeds the target's interval.
 COMMAND_STARTUP_MIN_DELAY_S = 0.1
 
 COMMAND_STARTUP_MAX_DELAY_S = 2.0
-"""The longest delay between two command checks of a target that has not served yet.
+"""The longest delay between two runs of a probe command while its target is still starting.
 
-The first delay is `COMMAND_STARTUP_MIN_DELAY_S`. Running a command costs more than connecting.
+The first delay is `COMMAND_STARTUP_MIN_DELAY_S`. Both are longer than for TCP and HTTP checks, because running a
+command costs more than connecting.
 """
 
 UNREACHABLE_MAX_DELAY_S = 1.0
@@ -97,7 +98,10 @@ PIPE_CAPACITY_BYTES = 65_536
 """The capacity of a pipe (pipe(7)), so that one read empties it."""
 
 KILL_WAIT_S = 1.0
-"""The longest wait for a killed command. It normally ends within milliseconds, but the kernel may delay it."""
+"""The seconds to wait for a probe command to exit after it was killed.
+
+It normally ends within milliseconds, but the kernel may delay it.
+"""
 
 _STATUS_LINE = re.compile(rb"HTTP/1\.[01] ([1-9][0-9]{2})(?: .*)?\r?\n", re.DOTALL)
 
@@ -126,7 +130,7 @@ class PlainTarget:
     spec: ProbeSpec
     """The configuration of the probe, whose kind is tcp, http or exec.
 
-    The fields below replace its interval and timeout.
+    Its interval and timeout are ignored: `interval_s` and `timeout_s` of this class apply instead.
     """
     host_name: str
     port: int | None = None
@@ -140,9 +144,9 @@ class PlainTarget:
     working_directory: str | None = None
     """The working directory of a probe command, or None for that of this process."""
     links: tuple[tuple[str, str], ...] = ()
-    """The symlinks in a probe command's paths, each paired with the directory that it pointed to.
+    """Pairs of a symlink in the probe command's paths and the directory that it originally pointed to.
 
-    That directory is used even if the link changes.
+    The command keeps using that directory, even if the link is later pointed elsewhere.
     """
     use_tls: bool = False
     """Whether an http probe uses HTTPS and requires a trusted certificate for `host_name`."""
@@ -318,7 +322,10 @@ class PlainProbe:
 
 
 async def _check_through_relay(relay: ProcessRelay, target: PlainTarget, check: Check) -> CheckResult:
-    """Run a health check through a relay, which reaches one of the processes that share a port."""
+    """Check the health of one particular process among several that listen on the same port.
+
+    The check connects through a relay, which forwards the connection to that process.
+    """
     if (obstacle := await relay.explain_unreachable()) is not None:
         where = join_address(target.host_name, target.port or 0)
         return CheckResult(health=Health.UNREACHABLE, detail=f"{obstacle} (connection to {where})")
@@ -442,11 +449,10 @@ def _evaluate_http_status_line(path: str, line: bytes) -> CheckResult:
 _abandoned_command_starts: dict[
     tuple[str, str | None], tuple[bounded.BackgroundCall[subprocess.Popen[bytes]], str]
 ] = {}
-"""The attempts to start a probe command that were still blocked when their check ended.
+"""The attempts to start a probe command that still hung when their health check ended.
 
-The key is the command and its directory. Each value includes the path for which the start waits.
-
-They are kept in the module because a failing member gets a new probe for each check.
+The key is the command and its working directory. The value is the hanging call and the path that it waits for. This is
+a global, because the probe object of a failing member is created anew for each check.
 """
 
 

@@ -30,13 +30,16 @@ if TYPE_CHECKING:
 
 MEMBER_CHANGE_RETRY_DELAY_S = 0.5
 MEMBER_CHANGE_TIMEOUT_S = 6.0
-"""The seconds for which etcd may refuse a change of its members after the previous change."""
+"""The seconds for which adding or removing an etcd member is retried.
+
+etcd may refuse such a change for that long after the previous one.
+"""
 
 
 class EtcdMemberAdmitter:
-    """Adds a new host to the members of etcd.
+    """Adds a new host to etcd's member list, through an etcd server that is already a member.
 
-    It runs on the host of the admitting server, or on the new host.
+    This code runs either on that server's host or on the new host.
     """
 
     def __init__(
@@ -91,9 +94,9 @@ class EtcdMemberAdmitter:
 
 
 def build_admission_key(newcomer: EtcdHost, server: EtcdHost, this: EtcdHost) -> str:
-    """Return the key under which the admission of a new host by one etcd server is recorded.
+    """Return the key under which a new host's join ticket is saved when one etcd server admits it.
 
-    The key is per server, because another server may still list the previous member.
+    Each admitting server has its own key, because another server may still list the host's previous etcd member.
     """
     return newcomer.url if server == this else f"{newcomer.url} at {server.url}"
 

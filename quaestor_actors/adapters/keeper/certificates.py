@@ -52,6 +52,6 @@ def write_certificates(directory: Path, *, host_name: str, cookie_file: Path | N
 def _compute_certificates_digest(cookie: bytes, addresses: Iterable[str], contents: Iterable[bytes]) -> bytes:
     """Return a digest of the certificate files, the cookie and the addresses.
 
-    It also reveals a file that a power cut has torn.
+    The digest shows whether the certificates are up to date. It also differs if a power cut has left a file incomplete.
     """
     return hashlib.sha256(repr((cookie, sorted(addresses), *contents)).encode()).hexdigest().encode()

@@ -15,7 +15,7 @@ from quaestor_actors.core.etcd.upkeep import MAX_HISTORY_REVISIONS, UpkeepRules
 
 
 def parse_local_etcd(flags: Mapping[str, str], *, directory: Path, owner: tuple[int, int] | None) -> LocalEtcd:
-    """Build the description of this host's etcd member from etcd's flags, including derived ones.
+    """Build a `LocalEtcd` from etcd's command-line flags, including those that quaestor has added.
 
     Args:
         flags: their values by name.

@@ -1,9 +1,8 @@
-"""The keeper's client for the other hosts of a cluster's etcd.
+"""Lets the keeper query the other hosts of a cluster's etcd.
 
-The hosts have no port besides etcd's two, so the keeper asks the etcds themselves.
-
-A host whose etcd has not started answers at its port for peers (`waiting_port`). An etcd does not know which hosts its
-configuration names, so each keeper writes that into a key.
+The hosts listen only on etcd's client port and peer port, so the keeper asks their etcd servers directly. While a
+host's etcd has not started, the module `waiting_port` answers at its peer port. An etcd server cannot tell which hosts
+are in its host's configuration, so each keeper publishes that list in an etcd key.
 """
 
 from __future__ import annotations
@@ -115,7 +114,8 @@ class ClusterEtcdHostsClient:
     def _record_own_membership(self, known: EtcdClusterView, host: EtcdHost, ticket: str) -> None:
         """Record on disk that another host's etcd lists this host as a member, if it does.
 
-        The member may have been added with etcdctl. It counts whatever the other hosts have configured.
+        An operator may have added this host with etcdctl. It then counts as a member even if the other hosts'
+        configurations do not name it.
         """
         if (own := known.find_member(self._local_etcd.this_host.url)) is None:
             return

@@ -73,9 +73,9 @@ class EtcdFiles:
 
     @property
     def has_database_without_log(self) -> bool:
-        """Whether etcd's database exists without its write-ahead log.
+        """Whether etcd's database file exists although its write-ahead log (WAL) is missing.
 
-        A new member must not begin with such a database.
+        A new etcd member must not start with such a leftover database.
         """
         with access_files_as(self._owner):
             return has_lost_write_ahead_log(self.etcd, self.wal_directory)
@@ -116,9 +116,9 @@ class EtcdFiles:
 
     @property
     def was_listed_as_member(self) -> bool:
-        """Whether this host, while it had no data, found itself in etcd's member list.
+        """Whether this host, while it had no etcd data, found itself in etcd's member list.
 
-        It then keeps that place.
+        If so, it keeps its entry in that list.
         """
         return bool(self._read_file(self._listed_as_member_file))
 
@@ -142,9 +142,9 @@ class EtcdFiles:
         return bool(self._read_file(self._plaintext_peer_port_file))
 
     def record_plaintext_peer_port(self, *, is_ending: bool) -> None:
-        """Record that etcd listens for the other hosts without TLS.
+        """Record that this host's etcd uses no TLS on the port for the other hosts.
 
-        This applies from its next start on, or with `is_ending` only until then.
+        Without `is_ending`, this holds from etcd's next start on. With `is_ending`, it holds only until that start.
         """
         self._write_or_remove_file(self._plaintext_peer_port_file, _PLAIN_PORT_UNTIL_NEXT_START if is_ending else "yes")
 
@@ -157,7 +157,8 @@ class EtcdFiles:
     def record_start(self, *, is_alone: bool) -> None:
         """Record in the state files that etcd starts now.
 
-        The file `sole_survivor_file` stays, because etcd may be killed before it drops the other members.
+        If etcd starts without the other hosts, the operator's `sole_survivor_file` is kept for now, because etcd may be
+        killed before it has removed the other members.
         """
         start = str(os.getpid())
         self._write_or_remove_file(self.sole_survivor_file, start if is_alone else "")
@@ -175,10 +176,10 @@ class EtcdFiles:
         return self._read_file(self.sole_survivor_file) == self.last_start_id != ""
 
     def record_serving(self) -> None:
-        """Record that etcd serves.
+        """Record that etcd now serves requests, by removing the files that were only needed for its start.
 
-        The ticket is removed, because it must be useless if the data is lost. So is the file `sole_survivor_file`, once
-        it has had its effect.
+        This host's join ticket is removed, so that it cannot be used again after a loss of the data. The operator's
+        `sole_survivor_file` is removed if etcd was started because of it.
         """
         self._write_or_remove_file(self._ticket_file, "")
         if self.has_started_as_sole_survivor:

@@ -1,7 +1,8 @@
 """Starts a cluster's etcd by finding the other hosts and then replacing this process with etcd.
 
-It runs as `python -m quaestor_actors.adapters.etcd_with_others ETCD ARGUMENT...` in the member's own process. It has
-the cluster's user until then, because etcd's user may not be able to read this program.
+This module runs as a program (`python -m`, with the arguments `ETCD ARGUMENT...`) in the process that becomes etcd. It
+switches from the cluster's user to etcd's user only at the end, because etcd's user may not be able to read this
+program.
 """
 
 from __future__ import annotations

@@ -34,7 +34,10 @@ class LocalEtcd:
         return tuple(each for each in self.hosts if each.address != self.this_host.address)
 
     def find_host(self, member: ListedEtcdMember) -> EtcdHost:
-        """Return the configured host of an etcd member, or else one built from the member's own entry."""
+        """Return the host on which an etcd member runs.
+
+        If the configuration does not name that host, it is built from the member's entry in etcd's member list.
+        """
         listed = (each for each in self.hosts if member.has_peer_url(each.url))
         return next(listed, member.host if member.name else EtcdHost(member.peer_urls[0], member.peer_urls[0]))
 
@@ -55,9 +58,10 @@ class NewMembership(NamedTuple):
 
 
 class OtherHostsClient(Protocol):
-    """The keeper's client for the other hosts.
+    """The interface through which the keeper queries the other hosts of an etcd.
 
-    Groups ask each other's peers daemons. Clusters ask each other's etcds, because they have no further port.
+    For the etcd of groups, it talks to their peers daemons. For the etcd of a cluster, it talks to their etcd servers,
+    because those hosts have no other port.
     """
 
     async def fetch_report(self, host: EtcdHost) -> HostReport | MissingReportReason:

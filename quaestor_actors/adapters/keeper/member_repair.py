@@ -1,4 +1,7 @@
-"""Maintains the membership of this host's etcd while it runs."""
+"""Keeps etcd's member list in line with the configured hosts, and repairs this host's etcd member.
+
+The checks run periodically while this host's etcd is running.
+"""
 
 from __future__ import annotations
 
@@ -78,9 +81,9 @@ class MembershipMaintainer:
         self._unstarted_since_by_id: dict[str, float] = {}
         """The time at which each etcd member that has never run was first seen, by member id."""
         self._start_id = ""
-        """The id of etcd's current run, which shows when etcd has restarted.
+        """The id of the latest start of this host's etcd. A new id shows that etcd has restarted.
 
-        The next three fields refer to that run.
+        The data is then compared again, and the delays before the next member check and restart are dropped.
         """
         self._has_compared_data = False
         self._next_member_check_at = self._next_restart_at = -inf
@@ -93,7 +96,10 @@ class MembershipMaintainer:
         self.local_etcd, self.other_hosts = local_etcd, other_hosts
 
     def is_own_server(self, status: EtcdStatus) -> bool:
-        """Return whether the etcd server that sent a status is the one that runs on this host's data."""
+        """Return whether a status comes from this host's own etcd, and not from another etcd at its port.
+
+        The member id in the status must be the one in this host's data directory.
+        """
         if status.member_id != self._member_id:
             self._member_id = self.local_etcd.files.read_state().member_id
         return status.member_id == self._member_id

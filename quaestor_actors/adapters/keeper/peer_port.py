@@ -54,7 +54,7 @@ class EtcdPeerTlsFiles(NamedTuple):
     def build_context(self, *, is_server: bool) -> ssl.SSLContext:
         """Build the TLS context for the server or the client end of a connection to etcd's peer port.
 
-        Host names are not checked, because etcd does that when it joins.
+        Host names are not checked, because etcd itself checks them when it joins the other servers.
 
         Raises:
             OSError: a file cannot be used.
@@ -86,7 +86,8 @@ class EtcdClusterView(NamedTuple):
 async def fetch_members(url: str, tls: EtcdPeerTlsFiles) -> EtcdClusterView | HostReport | MissingReportReason:
     """Fetch the cluster id and the member list from an etcd server's peer port.
 
-    While a cluster's etcd waits for its start, its keeper answers with a report instead.
+    If that host's etcd has not started yet, its keeper answers at the port, and the result is a `HostReport`. If there
+    is no usable answer, the result is the reason.
     """
     answer = await asyncio.to_thread(_get_json, url, MEMBERS_URL_PATH, tls)
     if isinstance(answer, MissingReportReason):

@@ -12,10 +12,10 @@ from quaestor_actors.core.etcd.known_bugs import Version, list_workaround_argume
 from quaestor_actors.core.etcd.upkeep import LOG_ENTRIES_PER_SNAPSHOT
 
 DEFAULT_ETCD_VARIABLES: Final = {"ETCD_SNAPSHOT_COUNT": str(LOG_ENTRIES_PER_SNAPSHOT), "ETCD_LOGGER": "zap"}
-"""The settings of every etcd, as environment variables.
+"""The settings that quaestor gives every etcd, as environment variables.
 
-An etcd does not start with an argument that it does not know, but only logs an unknown variable. 3.4 has another log
-format by default.
+They are not arguments, because etcd refuses to start with an unknown argument, while it only logs an unknown variable.
+The logger is set because etcd 3.4 has another log format by default.
 """
 CORRUPTION_CHECKS_BEFORE_3_6: Final = {
     "ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK": "true",

@@ -40,7 +40,10 @@ class EtcdStartPlan(NamedTuple):
     cluster_version: Version = ()
     """The version of the etcd cluster to join, or an empty tuple if etcd joins none."""
     checks_corruption: bool = True
-    """Whether etcd compares its data with that of the others. If they differ at its start, it exits."""
+    """Whether etcd runs its corruption check, which compares its data with that of the other members.
+
+    If the data differs when etcd starts, etcd exits.
+    """
 
 
 async def prepare_etcd_start(
@@ -48,7 +51,7 @@ async def prepare_etcd_start(
 ) -> EtcdStartPlan:
     """Wait until etcd can start, and return the arguments and options for its start.
 
-    Stderr must hold the output of etcd's previous start.
+    This process's stderr must be etcd's log file, which is read to learn how etcd's previous run ended.
 
     Args:
         local_etcd: this host's member.
@@ -158,7 +161,7 @@ async def _require_all_hosts_list_member(
 ) -> None:
     """Raise `CannotJoinError` unless all serving hosts already list the newly added etcd member.
 
-    A host that lags would give etcd the previous member's id.
+    Otherwise the starting etcd could ask a host with an outdated list, and get the id of the member that it replaces.
     """
     for report in (await fetch_host_reports(others, local_etcd.other_hosts)).values():
         if isinstance(report, HostReport) and report.members is not None and admitted.member_id not in report.members:

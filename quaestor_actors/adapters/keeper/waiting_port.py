@@ -19,9 +19,9 @@ MAX_CONNECTIONS = 32
 
 
 def serve_host_report(url: EtcdUrl, local_etcd: LocalEtcd) -> None:
-    """Serve the state of this host's etcd data over HTTP, until etcd replaces this process.
+    """Start an HTTP server that tells the other hosts the state of this host's etcd data.
 
-    The server runs on background threads.
+    The server runs on background threads, until this process execs etcd.
 
     Raises:
         OSError: the port or a certificate cannot be used.
@@ -41,7 +41,7 @@ def serve_host_report(url: EtcdUrl, local_etcd: LocalEtcd) -> None:
             self.wfile.write(body)
 
         def log_message(self, *_arguments: Any, **_names: Any) -> None:
-            """Suppress the request log, because each etcd sends ten requests a second."""
+            """Log nothing. The etcd of each other host sends ten requests a second, which would flood the log."""
 
     def handle_connection(connection: socket.socket, address: Any) -> None:
         # The other side reports a failed connection.

@@ -1,4 +1,7 @@
-"""The clock that counts from the machine's boot: it runs while the machine sleeps, and cannot be set."""
+"""Reads the time since the machine's boot, and the id of the boot.
+
+Unlike the wall clock, this clock cannot be set. It keeps running while the machine is suspended.
+"""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Reserves stack space for the frames of Python calls.
+"""Speeds up deeply nested Python calls by reserving their stack space in advance.
 
-CPython keeps the frames of a thread in chunks of 16 KB. A call that begins a new chunk maps memory, and its return
-gives it back: 10 µs instead of 40 ns. An actor handles everything some fifty calls deep, where a chunk ends. It would
-pay this again and again, at another place after each change of the code.
+CPython keeps a thread's call frames in chunks of 16 KB. A call that needs a new chunk maps memory, and unmaps it when
+it returns, which takes 10 µs instead of 40 ns. An actor handles its messages about fifty calls deep, just where a chunk
+ends. So it would pay this cost again and again, in a different function after each change of the code.
 """
 
 from __future__ import annotations
@@ -14,16 +14,17 @@ P = ParamSpec("P")
 ResultT = TypeVar("ResultT")
 
 _FRAME_SIZE_WORDS = 8500
-"""The size of a dummy frame that makes CPython allocate a 128 KB chunk for the call stack.
+"""The size of an oversized call frame, which forces CPython to allocate 128 KB of call stack at once.
 
-The frame leaves nearly half of the chunk to the calls below it.
+Nearly half of that space remains free for the frames of nested calls.
 """
 
 
 def with_large_stack_chunk(function: Callable[P, ResultT]) -> Callable[P, ResultT]:
-    """Wrap a function so that its nested calls fit one chunk of CPython's stack, which is faster.
+    """Wrap a function so that it runs with preallocated stack space, which makes nested calls faster.
 
-    The chunk holds some hundred calls, and takes no extra memory.
+    CPython then need not allocate and free stack memory for them. The space is enough for a few hundred nested calls,
+    and takes no extra memory.
     """
 
     def call(*args: P.args, **kwargs: P.kwargs) -> ResultT:

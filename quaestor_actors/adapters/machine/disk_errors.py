@@ -63,7 +63,7 @@ def _is_mkdir_blocked_by_disk(directory: Path) -> bool:
 def find_disk_error(directory: Path) -> str:
     """Return a message if a directory's disk is read-only, full or out of inodes, else an empty string.
 
-    The numbers come from statvfs. Root has more space than other users.
+    The numbers come from statvfs. Space that is reserved for root does not count as free.
     """
     try:
         disk = os.statvfs(directory)

@@ -1,6 +1,6 @@
 """Lets root access files with the permissions of another user.
 
-This is for directories that the other user could fill with links.
+This protects root in that user's directories, where the user could plant symlinks to other files.
 """
 
 from __future__ import annotations

@@ -29,7 +29,7 @@ def raise_open_file_limit() -> None:
 def use_original_file_limit() -> Iterator[None]:
     """Restore the original limit of open files inside the `with` block, for starting a process.
 
-    Some programs check every possible descriptor.
+    The new process should not inherit the raised limit, because some programs loop over every possible descriptor.
     """
     if _original_limits is None:
         yield

@@ -15,14 +15,14 @@ from quaestor_actors.util.bounded import UnresponsiveError
 FileSignature = tuple[str, int, int, int, int, int] | None
 """The metadata by which a change of a file is detected, or None for a missing file.
 
-It consists of the real directory, the inode, the size, the modification time, the mode and the owner.
-
-A link may lead to the same file in another directory. The mode and the owner decide whether a secret file is used.
+It consists of the file's directory (with symlinks resolved), inode, size, modification time, mode and owner. The
+directory is included because a changed symlink may lead to the same file in another directory. The mode and owner are
+included because they decide whether a secret file is accepted.
 """
 GlobMatch = tuple[str, int, int]
 """The name, inode and change time (ctime) of a file that matches a glob pattern.
 
-That time also follows `chmod`.
+Unlike the modification time, the ctime also changes on `chmod`.
 """
 
 _last_signatures: dict[Path, FileSignature] = {}
@@ -109,11 +109,10 @@ def _stat_glob_matches(pattern: str) -> tuple[GlobMatch, ...]:
 
 
 def read_file_signature(path: Path) -> FileSignature:
-    """Return the metadata by which a change of a file is detected, or None if it is inaccessible.
+    """Return the metadata by which a change of a file is detected; None if it is missing or inaccessible.
 
-    A missing file also gives None.
-
-    While the file does not answer, that is its last signature. So a certificate that is in use stays in use.
+    While the file system does not answer, return the previous result. The file then counts as unchanged, so that a
+    loaded certificate, for example, stays in use.
     """
     with suppress(UnresponsiveError):
         _last_signatures[path] = bounded.read_with_timeout(path, _read_signature, path)

@@ -1,8 +1,10 @@
-"""Finds out whether a process is writing a file.
+"""Finds out whether a process is writing a file, in one of two ways.
 
-The kernel refuses a read lease while any process has the file open for writing; see fcntl(2). Only the file's owner and
-root may ask, and on a remote file system a refusal means something else. For those files, inotify tells whether a write
-was followed by a close, if their directory was watched at the time of the write.
+The first is to request a read lease, which the kernel refuses while any process has the file open for writing; see
+fcntl(2). This works only for the file's owner and root, and only on local file systems.
+
+For other files, inotify tells whether the last write was followed by a close. That requires that the file's directory
+was already watched at the time of the write.
 """
 
 from __future__ import annotations

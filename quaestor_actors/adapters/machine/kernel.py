@@ -50,9 +50,9 @@ _REQUIRED_SYSTEM_CALLS: dict[str, Callable[[], object]] = {
 _OPTIONAL_SYSTEM_CALLS = frozenset({"close_range", "inotify_init1"})
 """The system calls that may fail, as long as they do not kill the process."""
 _HARMLESS_ERRNOS = frozenset({errno.ECHILD, errno.ENOENT, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN})
-"""The error numbers that do not mean that a system call is forbidden.
+"""The errors of a tested system call that do not mean that the call is forbidden.
 
-Two are expected results of the tests, and the others are temporary shortages.
+ECHILD and ENOENT are the expected results of two tests. The others are temporary shortages of resources.
 """
 
 

@@ -1,4 +1,4 @@
-"""Which sockets a process has open, together with the processes that it has started."""
+"""Finds out from /proc which sockets are open in a process, or in the processes that it has started."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The version of quaestor."""
+"""Provides quaestor's version number, without the cost of reading the package's metadata."""
 
 from __future__ import annotations
 

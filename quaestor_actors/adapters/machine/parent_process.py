@@ -27,10 +27,10 @@ def die_with_parent() -> None:
 
 
 def die_with_launcher(launcher: int) -> None:
-    """Have the kernel kill the actor system's admin process, which calls this, when the launcher dies.
+    """Have the kernel kill this process when the launcher dies. Thespian's admin process calls this.
 
-    The administrator is a grandchild of the launcher at first. It becomes the launcher's child when the process between
-    them has ended.
+    The admin starts as the launcher's grandchild. So this first waits until the process between them has ended, which
+    makes the admin the launcher's child.
     """
     wait_for_adoption(launcher)
     _call_prctl(PR_SET_PDEATHSIG, signal.SIGKILL)

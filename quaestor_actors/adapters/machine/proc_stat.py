@@ -70,9 +70,9 @@ def read_whole_file(path: str) -> bytes:
 
 
 def read_small_file(path: str) -> bytes:
-    """Return the content of a small file in /proc.
+    """Return the content of a file in /proc that has at most 4 KB.
 
-    It avoids a file object, because every start of a member needs it.
+    It uses `os.read` instead of a file object for speed, because it runs at every start of a member.
     """
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:

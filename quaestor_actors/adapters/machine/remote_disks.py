@@ -1,6 +1,7 @@
-"""Asks whether a remote file system answers, for commands that are about to read from it.
+"""Checks that a remote file system responds, before a command reads from it.
 
-Another process asks. A thread would not do: FUSE can block a thread so that its process never ends.
+The check runs in a helper process, not on a thread: a thread that hangs on a FUSE file system can keep its process from
+ever exiting.
 """
 
 from __future__ import annotations
@@ -19,9 +20,9 @@ _STATVFS_PROGRAM = "import os, sys; print(flush=True); os.statvfs(sys.argv[1])"
 
 _lock = threading.Lock()
 _stuck_pids: dict[tuple[Path, frozenset[str]], int] = {}
-"""The pids of the statvfs helper processes that were killed because a disk did not answer.
+"""The pids of the helper processes that were killed because their file system did not respond.
 
-The key is the path and the remote mounts of that time.
+The key is the checked path, together with the ids of the remote mounts that existed at the time of the check.
 """
 
 
@@ -57,7 +58,7 @@ def require_responsive_disk(path: Path) -> None:
 def _spawn_statvfs_process(path: Path) -> int:
     """Start a helper process that calls statvfs on a path, and return its pid once it runs.
 
-    On a busy machine the start may take longer than the answer.
+    Waiting until it runs keeps its startup, which may be slow on a busy machine, out of the file system's timeout.
     """
     running, output = os.pipe()
     null = [(os.POSIX_SPAWN_OPEN, each, os.devnull, os.O_RDWR, 0) for each in (0, 2)]

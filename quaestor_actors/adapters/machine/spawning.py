@@ -1,7 +1,8 @@
 """Starts programs so that an unresponsive file system blocks only the thread that starts them.
 
-A start waits until the new process has entered its directory and opened its program. `os.posix_spawn` holds the
-interpreter's lock meanwhile, and so does `subprocess` before Python 3.11.5.
+Starting a program blocks until the new process has entered its working directory and opened its executable.
+`os.posix_spawn` holds the GIL during that wait, and so does `subprocess` before Python 3.11.5. So this module calls the
+C library's posix_spawn through ctypes.
 """
 
 from __future__ import annotations

@@ -57,7 +57,8 @@ def read_process_environment(pid: int) -> dict[str, str]:
 def is_started_by_systemd(pid: int, environ: Mapping[str, str]) -> bool:
     """Return whether systemd has started a process directly.
 
-    Everything that a service starts inherits its variables.
+    The presence of systemd's variables alone does not prove that, because everything that a service starts inherits
+    them.
     """
     # systemd 248 and newer name the process itself; see systemd.exec(5).
     main = environ.get("SYSTEMD_EXEC_PID")

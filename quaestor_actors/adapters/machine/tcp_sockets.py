@@ -19,15 +19,15 @@ _NLMSG_ERROR = 2
 _NLMSG_DONE = 3
 """The netlink message type that ends a response of several parts.
 
-This constant and those above it come from linux/netlink.h and linux/sock_diag.h.
+The values of the `_NLM` and `_SOCK_DIAG` constants come from linux/netlink.h and linux/sock_diag.h.
 """
 
 _TCP_LISTEN = 10
 _ALL_TCP_STATES_MASK = 0xFFFFFFFF
 _INET_DIAG_NOCOOKIE = b"\xff" * 8
-"""The value that tells the kernel to look up a socket without its cookie, from linux/inet_diag.h.
+"""The value that makes the kernel look up a socket by its addresses and ports alone.
 
-The states above are those of net/tcp_states.h.
+It comes from linux/inet_diag.h, and the numbers of the TCP states from net/tcp_states.h.
 """
 
 _NETLINK_HEADER = struct.Struct("=IHHII")
@@ -69,9 +69,10 @@ def list_listening_sockets(port: int) -> list[ListeningSocket]:
 
 
 def find_peer_inode(connection: socket.socket) -> int | None:
-    """Return the inode of the socket at the other end of a connection.
+    """Return the inode of the socket at the other end of a local TCP connection.
 
-    None: no process of this machine has it open. It may wait until a server accepts it.
+    Return None if no process of this machine has that socket open, for example because the server has not accepted the
+    connection yet.
     """
     (address, port, *_), (own_address, own_port, *_) = connection.getpeername(), connection.getsockname()
     packed, own_packed = (socket.inet_pton(connection.family, each) for each in (address, own_address))

@@ -1,4 +1,4 @@
-"""Time zones by name, and the zone of this machine."""
+"""Loads a time zone by its name, or detects the local time zone of this machine."""
 
 from __future__ import annotations
 

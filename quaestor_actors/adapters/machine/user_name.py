@@ -1,4 +1,4 @@
-"""The name of the person behind this process, for records that people read."""
+"""Finds the name of the user who runs this process or owns a file, to record who did something."""
 
 from __future__ import annotations
 

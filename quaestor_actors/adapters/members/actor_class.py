@@ -1,8 +1,11 @@
-"""Loads the class of a user's actor.
+"""Imports and checks the Python class of a user-defined actor.
 
-Only the process of that actor loads the class. To check a configuration, a separate process tries it out
-(`python -m quaestor_actors.adapters.actor_class`), so the reader of the configuration need not trust the user's code.
-The trial creates no actor, because a constructor may open something that can be open only once, such as a device.
+In a running cluster, only that actor's own process imports the class. To check a configuration, this module runs as a
+separate program (`python -m quaestor_actors.adapters.actor_class`), so that the user's code never runs in the process
+that reads the configuration.
+
+The check does not instantiate the class, because a constructor may open something that can be open only once, such as a
+device.
 """
 
 from __future__ import annotations
@@ -90,13 +93,13 @@ if TYPE_CHECKING:
         requires: list[str]
         problem: str
         mayPass: bool
-        """Whether the only error is that the module of the actor class is missing."""
+        """Whether the error may be temporary, because it is only that the actor's module is missing."""
 
 
 def main() -> int:
     """Load the actor class that standard input names, and print the result as JSON.
 
-    The result is its error or its required capabilities.
+    The result holds the capabilities that the class requires, or the error if it cannot be loaded.
     """
     request: ClassCheckRequestJson = json.load(sys.stdin)
     # The module of the class may print. Its output must not mix with the answer.

@@ -34,10 +34,11 @@ _UNKNOWN_RLIMIT_TAG = -1
 
 @contextlib.contextmanager
 def set_rlimit_tag_for_child(tag: str) -> Iterator[None]:
-    """Tag this process through an unused rlimit, so that a member started in the block inherits it.
+    """Set a member's rlimit tag on this process during the block, so that the member inherits it.
 
-    The member may start children at once, and this process may be killed before it knows the member's pid. So the tag
-    names the next free pid, which is most likely the member's.
+    Tagging the member after its start could be too late: it may start children at once, and this process may be killed
+    before it learns the member's pid. The tag depends on that pid, so it is computed for the next free pid, which the
+    member most likely gets.
     """
     own = resource.getrlimit(_RLIMIT_USED_FOR_TAG)
     # The last field is the latest pid, see proc_loadavg(5).
@@ -83,13 +84,13 @@ def find_tagged_processes(prefix: str) -> dict[ProcessId, str]:
 
 
 def find_orphans(prefix: str) -> dict[ProcessId, str]:
-    """Return the tagged processes that have outlived their member or have left its session.
+    """Return the processes started by a member that have outlived it or have left its session.
 
     Only processes whose environment tag begins with the prefix count.
 
-    For most processes the rlimit tag is enough, and reading it is a hundred times as fast as reading an environment. If
-    the prefix is a whole environment tag, the rlimit tag also reveals processes that have overwritten their environment
-    with a title.
+    Most processes are ruled out by their rlimit tag, which is a hundred times faster to read than their environment. If
+    the prefix is a whole environment tag, the rlimit tag also finds processes that have overwritten their environment
+    to set their process title.
     """
     found = {}
     for pid in proc_stat.list_pids():
@@ -114,7 +115,7 @@ def _may_be_orphan(pid: int, rlimit_tag: int) -> bool:
 def is_tagged_session_leader(process: ProcessId, prefix: str) -> bool:
     """Return whether a process is a session leader whose environment tag begins with the prefix.
 
-    It need not be a member, because a member may have started it.
+    Such a process is either a member, or was started by a member and has inherited its tag.
     """
     try:
         return _read_environment_tag(process.pid, prefix) is not None and os.getsid(process.pid) == process.pid

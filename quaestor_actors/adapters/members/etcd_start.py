@@ -23,13 +23,16 @@ class EtcdUserAccount(NamedTuple):
 
 
 class EtcdStartOptions(NamedTuple):
-    """The options for starting etcd, besides its arguments. A launcher of an earlier version passes none."""
+    """The options for starting etcd, besides its command-line arguments.
+
+    All have defaults, because a launcher of an earlier quaestor version passes no options.
+    """
 
     directory: str = ""
     """The cluster's runtime directory."""
     host_name: str = ""
     is_program_found: bool = False
-    """Whether the user has named no etcd program, so that one is chosen at the start."""
+    """Whether quaestor chooses the etcd program at the start, because the configuration names none."""
     account: EtcdUserAccount | None = None
     """The user that etcd runs as, or None for the cluster's user."""
     variables: Mapping[str, str] = {}

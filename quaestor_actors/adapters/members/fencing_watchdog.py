@@ -1,9 +1,10 @@
 """The fencing watchdog: a small process that kills a host's floating members when its coordinator cannot.
 
-Usually the coordinator kills them itself. But all actors may be killed, or hang, while members live on and other hosts
-are about to start the same members. So the watchdog belongs to no actor system and exchanges no messages. It reads from
-a file when the host's term ends, sleeps until that time less the margin, and reads the file again. If the term was not
-renewed, it kills the floating members.
+Usually the coordinator kills them itself. But all actors may be killed or hang while the members keep running, and
+other hosts are about to start the same members. So the watchdog belongs to no actor system and exchanges no messages.
+
+It reads from a file when the host's lease expires, sleeps until a safety margin before that time, and reads the file
+again. If the lease was not renewed, it kills the floating members.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ An agent that has not noticed the end may still start a member.
 MEMBER_SCAN_DURATION_S = 30.0
 """The seconds for which the watchdog keeps scanning after it last found a floating member.
 
-Agents read the file with the end of the term before a start.
+It can stop then, because supervisors check the lease's expiry in its file before they start a member.
 """
 
 
@@ -107,9 +108,10 @@ def _is_locked_by_other(lock: IO[str]) -> bool:
 
 
 def run_watchdog(directory: Path) -> None:
-    """Kill this host's floating members whenever its lease has ended.
+    """Run the watchdog's loop, which kills this host's floating members when the host's lease expires.
 
-    Return when the host has no floating agents any more.
+    The loop ends when the host has no floating agents any more, or when no member was found for
+    `MEMBER_SCAN_DURATION_S` after the expiry.
     """
     file, floating = LeaseTermFile(directory), FloatingMemberKiller(directory)
     timer = Timer(clock=time.CLOCK_BOOTTIME)

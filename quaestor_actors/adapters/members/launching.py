@@ -113,7 +113,7 @@ def _build_etcd_options(
 
 
 def pin_symlinks_to_release(spec: LaunchSpec) -> LaunchSpec:
-    """Return a launch spec whose paths lead to its original release, even if symlinks have changed.
+    """Return a launch spec whose paths use the original targets of symlinks that have since changed.
 
     Raises:
         UnresponsiveError: a link does not answer.
@@ -172,11 +172,12 @@ def build_command_line(spec: LaunchSpec, port: int | None) -> list[str]:
 
 
 def remove_secrets(environment: Mapping[str, str]) -> Mapping[str, str]:
-    """Return the part of the cluster's environment that its child processes may inherit.
+    """Return an environment without the variables that the cluster's child processes must not inherit.
 
-    A member's environment tag is left out. A member may have launched the cluster, as Jupyter's terminal does. With its
-    tag all processes of the cluster would count as that member's, and a fencing watchdog would kill itself with the
-    member. For the same reason their traces must not name that member.
+    These are etcd's password, and the variables that identify a member: its environment tag and its tracing attributes.
+    The cluster has the latter if it was launched from within a member, such as Jupyter's terminal. With that tag, all
+    processes of the cluster would count as that member's, and a fencing watchdog would kill itself along with the
+    member.
     """
     return {
         name: value
@@ -186,11 +187,11 @@ def remove_secrets(environment: Mapping[str, str]) -> Mapping[str, str]:
 
 
 def remove_risky_pwd_variables(environment: Mapping[str, str], directory: str | None) -> Mapping[str, str]:
-    """Return an environment without `PWD` and `OLDPWD` where they could point to a dead mount.
+    """Return an environment without `PWD` and `OLDPWD` if they name a file system that could hang.
 
-    The environment is for a process that starts in `directory`, or in the current one if that is None.
-
-    A shell accesses the directories in `PWD` and `OLDPWD`, and would wait for a dead mount that it does not need.
+    A shell accesses both directories at its start, and would block on a dead mount that it does not even need.
+    `directory` is the new process's working directory. If it is None, the process inherits the current one, and `PWD`
+    is kept.
     """
     names = ("OLDPWD",) if directory is None else ("PWD", "OLDPWD")
     hazards = [name for name in names if name in environment and not is_on_root_disk(environment[name])]
@@ -352,7 +353,7 @@ def _start_process_on_thread(
     log: int,
     environment_tag: str,
 ) -> int:
-    """Start a process on another thread. A child that is slow to run exec counts as started.
+    """Start a process on another thread, and return its pid, even if it is slow to reach exec.
 
     Raises:
         UnresponsiveError: its directory or program does not answer; the process is killed.
@@ -404,7 +405,7 @@ def require_responsive_paths(spec: LaunchSpec) -> None:
 
 @functools.cache
 def _prepare_process_for_spawning() -> tuple[int, ...]:
-    """Prepare this process for starting members, and return the signals to reset in each member."""
+    """Prepare this process once for starting members, and return the signals whose handling they reset."""
     _make_fds_non_inheritable()
     # A pidfd tells the end of each member. Thespian's handler would connect to this process first, for each of them.
     if callable(signal.getsignal(signal.SIGCHLD)):
@@ -459,11 +460,13 @@ def _start_with_popen(
 
 
 def _build_preexec_function(spec: LaunchSpec, account: UserAccount | None) -> Callable[[], None] | None:
-    """Return the function that applies a member's limits before exec, or None if it has no limits.
+    """Return the function that applies a member's limits between fork and exec; None if it has no limits.
 
-    Only a Python function can set limits there. Set on the running program, they would come after it has read them.
-    Set on the supervisor, they would bind the supervisor, hard limits for good. The function also changes the user,
-    because only root may raise a hard limit, and only the cluster's user may enter the control group.
+    There is no other good moment to set limits. After the exec, the program may already have read them. Before the
+    fork, they would also bind the supervisor, which could never raise a hard limit again.
+
+    The function switches to the member's user last, because only root may raise a hard limit, and only the cluster's
+    user may enter the control group.
     """
     if not spec.rlimits and spec.control_group is None:
         return None

@@ -1,6 +1,7 @@
-"""Finds out what this machine lets a launcher do with control groups, and which limits its members have.
+"""Finds out what a launcher may do with cgroups on this machine, and which limits its members have.
 
-It changes nothing, so `check` and `doctor` can ask about a launcher that runs in another group than they do.
+This module only reads. So the commands `check` and `doctor` can use it to inspect a launcher that runs in another
+cgroup than their own.
 """
 
 from __future__ import annotations
@@ -94,9 +95,9 @@ def find_cluster_pids(launcher: int, agents_directory: Path) -> set[int]:
 
 
 def _find_waiting_parent_pid(launcher: int) -> int:
-    """Return the pid of the `--detach` command that waits for a launcher, else the launcher's pid.
+    """Return the pid of the `--detach` command that has forked a launcher and still waits for its start.
 
-    That command has forked the launcher, and waits for its start.
+    If there is no such command, return the launcher's own pid.
     """
     try:
         process = psutil.Process(launcher)

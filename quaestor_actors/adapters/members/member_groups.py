@@ -56,7 +56,7 @@ def apply_limits(group: Path, limits: CgroupLimits) -> None:
 
 
 class MemberCgroups:
-    """The control groups of one cluster's members."""
+    """Creates, tracks and removes the cgroups that enforce the CPU and memory limits of members."""
 
     def __init__(self, agents_directory: Path) -> None:
         """Store the directory with the cluster's state files, which distinguishes it from other clusters."""
@@ -64,14 +64,14 @@ class MemberCgroups:
         self._cgroups_by_pid: dict[int, Path] = {}
         """The cgroup directory of each member, by pid.
 
-        A cgroup stays until the member's exit is explained, even if it is empty.
+        Even an empty cgroup is kept until it has been checked for an out-of-memory kill of the member.
         """
         self._may_have_unused_cgroups = True
 
     def create_cgroup(self, limits: CgroupLimits, *, member: str, environment_tag: str) -> Path | None:
         """Create a cgroup with limits for a member's process, or return None if that is not allowed.
 
-        The launcher has then already reported that it may create none.
+        None needs no message, because the launcher has already reported that it may not create cgroups.
 
         Raises:
             OSError: the kernel refuses the group or a limit.
@@ -100,15 +100,15 @@ class MemberCgroups:
         return control_groups.read_control_file_words(group / first)[:1] not in ([], ["max"])
 
     def track_cgroup(self, pid: int, group: Path | None) -> None:
-        """Remember the cgroup of a member, if it has one.
+        """Remember the cgroup of a member, if it has one, so that it can be checked after the member's exit.
 
-        /proc does not name the cgroup after the member has ended.
+        By then, /proc no longer shows the member's cgroup.
         """
         if group is not None:
             self._cgroups_by_pid[pid] = group
 
     def untrack_cgroup(self, pid: int) -> None:
-        """Forget the cgroup of a member that keeps running."""
+        """Stop tracking a member's cgroup without removing it, for a member that keeps running."""
         if self._cgroups_by_pid.pop(pid, None) is not None:
             self._may_have_unused_cgroups = True
 
@@ -130,7 +130,8 @@ class MemberCgroups:
     def remove_empty_cgroups(self) -> None:
         """Remove the members' cgroups that are empty and no longer tracked.
 
-        Their last process ended later than the member, or while no supervisor ran.
+        A cgroup is left over like this if its last process has outlived the member, or has ended while no supervisor
+        ran.
         """
         if self._may_have_unused_cgroups:
             followed = set(self._cgroups_by_pid.values())

@@ -49,9 +49,9 @@ class OomKillDetector:
         self._known_kill_count = self._read_oom_kill_count()
 
     def refresh_kill_count(self) -> None:
-        """Read the count of out-of-memory kills again, so that earlier kills are not blamed on members.
+        """Update the known count of out-of-memory kills, so that past kills are not blamed on a later exit.
 
-        Frequent calls make wrong attributions rarer.
+        The more often this is called, the rarer a member's exit is mistaken for such a kill.
         """
         self._known_kill_count = self._read_oom_kill_count()
 

@@ -67,11 +67,11 @@ class ProcessExit:
 def spawn(
     spec: LaunchSpec, *, member: str, port: int | None, environment: Mapping[str, str], log_path: Path
 ) -> WatchedProcess:
-    """Start a member in a session of its own.
+    """Start a member's process in a session of its own, and return it with its pidfd.
 
-    It runs as its `user`, with that user's groups. HOME, USER, LOGNAME and SHELL are that user's, too, unless the
-    agent's own environment has them. The cluster's password at etcd is not in the environment. Call this from a process
-    without threads: a member with limits is started through a fork that runs Python code.
+    The process runs as the spec's `user`, with that user's groups. HOME, USER, LOGNAME and SHELL are that user's, too,
+    unless the agent's own environment has them. The process does not inherit the cluster's etcd password. Call this
+    from a process without threads: a member with limits is started through a fork that runs Python code.
 
     Args:
         spec: everything that the process is started with.

@@ -116,7 +116,9 @@ class SessionTotalsMeter:
         self._ticks_by_leader: dict[int, tuple[int, int]] = {}
         """The CPU ticks counted so far for each session, by the pid of its leader.
 
-        Each value has the session's ticks at the last measurement, and the ticks lost with ended processes.
+        Each value is a pair. The first number is the sum of the ticks of the session's processes at the last
+        measurement. The second is the ticks of ended processes that /proc no longer shows, which keep the total from
+        decreasing.
         """
 
     def measure(self, pids: Iterable[int]) -> dict[int, SessionUsageTotal]:

@@ -25,9 +25,9 @@ from quaestor_actors.util.bounded import UnresponsiveError
 
 
 def locate_executable(spec: AgentSpec) -> AgentSpec:
-    """Return an agent's spec with the path at which its program is found now.
+    """Search again for an agent's program, and return the agent's spec with the path that was found.
 
-    This applies if the program was not found when the configuration was read.
+    This is for a program that was still missing when the configuration was read.
     """
     found = next((place for place in spec.places if _is_program_usable(place)), spec.executable)
     return spec if found == spec.executable else replace(spec, executable=found)

@@ -74,10 +74,10 @@ class LogLineTimes:
         self._sizes.append(log.st_size)
 
     def find_offset_range(self, since: float | None, until: float | None) -> tuple[int, int]:
-        """Return the byte range of the log in which the lines of a period of time end.
+        """Return the byte range of the log that holds the ends of the lines written from `since` to `until`.
 
-        Lines whose time is not known are among them if they may be of that period. If it is not even known when the
-        first of them was written, they are not.
+        Lines without an exact time are included if they may have been written in that period. They are left out if not
+        even their earliest possible time is known.
         """
         first = 0 if since is None else bisect_left(self._times, since - self._boot_time)
         last = len(self._times) if until is None else bisect_right(self._times, until - self._boot_time)
@@ -90,7 +90,7 @@ class LogLineTimes:
     def split_by_time(self, offset: int, data: bytes) -> Iterator[tuple[float | None, bytes]]:
         """Split bytes read from the log into pieces, each with the time at which its lines were written.
 
-        A line belongs to the piece in which it ends.
+        A line that spans two pieces has the time of the piece that holds its end.
         """
         place, begin = bisect_left(self._sizes, offset + 1), 0
         while begin < len(data):
@@ -132,9 +132,9 @@ def load_line_times(
 def _align_with_current_clock(
     times_record: tuple[WriteTimeIndexHeader, WriteTimeIndex] | None,
 ) -> tuple[float, WriteTimeIndex]:
-    """Return the boot time to which an index's times are relative, together with the index.
+    """Return the boot time that turns an index's times since boot into wall-clock times, and the index.
 
-    The boot time is corrected if the wall clock has been set.
+    This is the boot time stored in the index, unless the wall clock has been set since. It is then computed anew.
     """
     booted = time.time() - read_boot_clock()
     if times_record is None:

@@ -40,7 +40,7 @@ class LogLineQuery:
     max_bytes: int | None = None
     """The maximum number of bytes to read from the end of the log, or None for no limit.
 
-    If there is more, one extra byte is read, and the first line may lack its beginning.
+    If the log is longer, one byte more than the limit is returned, and the first line may lack its beginning.
     """
     since: float | None = None
     """The time before which lines are left out, in seconds since the epoch."""
@@ -49,7 +49,7 @@ class LogLineQuery:
     includes_times: bool = False
     """Whether the time at which each line was written is returned with the line."""
     is_watched: bool = True
-    """Whether a supervisor watches the log now."""
+    """Whether a running supervisor still records the times at which this log is written."""
     max_line_bytes: int = MAX_LINE_BYTES
     """The maximum length of a line in bytes. A longer line is returned in parts."""
     block_bytes: int = _READ_BLOCK_BYTES
@@ -150,9 +150,9 @@ def _find_line_start(file: BinaryIO, offset: int) -> int:
 
 
 def _find_tail_start(file: BinaryIO, first: int, end: int, missing: int | None) -> tuple[int, int | None]:
-    """Find the offset at which the last `missing` lines of a byte range begin.
+    """Return the offset at which the last `missing` lines of a byte range begin, and a remaining count.
 
-    Return it with the number of lines that are still missing.
+    The count is the number of wanted lines that the range does not have, and that must come from older files.
     """
     if missing is None:
         return first, None
@@ -212,9 +212,9 @@ def _read_blocks(path: Path, part: _FileRange, rotated: int | None, block_bytes:
 
 
 def _find_rotated_copy(path: Path, rotated: int | None) -> Path | None:
-    """Return the rotated file that now holds the log's earlier content, or None if it is gone.
+    """Return the file to which a rotation has copied the log while it was being read, or None if it is gone.
 
-    It is the next newer one after the file with the inode `rotated`.
+    `rotated` is the inode that the newest rotated file had before that rotation. The copy is the next newer file.
     """
     for name in _iter_log_and_rotated_files(path):
         if name != path and read_inode(_get_next_older_path(path, name)) == rotated:
@@ -254,5 +254,5 @@ def _iter_log_and_rotated_files(path: Path) -> Iterator[Path]:
 
 
 def build_read_error(file: Path, error: OSError) -> OperationError:
-    """Return the error for a file that cannot be read."""
+    """Build the `OperationError` that tells the user why a log file cannot be read."""
     return OperationError(f"cannot read {file}: {error.strerror}")

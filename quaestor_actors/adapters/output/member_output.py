@@ -31,7 +31,10 @@ MAX_READ_BYTES = 4 << 20
 The next calls read the rest.
 """
 _MAX_PARTIAL_LINE_BYTES = 1 << 20
-"""The length up to which an unfinished line is held back. It may travel to another host and back."""
+"""The maximum bytes of an unfinished log line that a reader holds back until the line is complete.
+
+The limit exists because these bytes are part of the reader's position, which may be sent to another host and back.
+"""
 _MAX_ROTATION_DURATION_S = 5.0
 """The seconds after which a log rotation has certainly truncated the log file."""
 _EXCERPT_TAIL_BYTES = 8192
@@ -49,7 +52,10 @@ _MAX_EXCERPT_CHARS = 500
 The status of thousands of failing members must fit one message.
 """
 _MAX_OTHER_PROCESS_LINES = 10
-"""The maximum number of another process's lines that may follow an error in a shared file."""
+"""The maximum number of lines at the end of a log that are skipped in the search for an error line.
+
+This applies if two processes share the log, so that the other one may have written after the error.
+"""
 _EXCERPT_LINE_SEPARATOR = " | "
 _ELLIPSIS = "…"
 _TERMINAL_SEQUENCE = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)?|[ -/]*[0-~])")
@@ -166,7 +172,7 @@ def _read_tail(path: Path, since: int, until: int | None, max_bytes: int) -> lis
 def _truncate_line(line: str, max_chars: int) -> str:
     """Cut a long line to a maximum length, and end it with an ellipsis.
 
-    The ellipsis tells the code that masks secrets that a secret may continue.
+    The code that masks secrets needs the ellipsis to know that the line may end in the middle of a secret.
     """
     return line if len(line) <= max_chars else line[: max_chars - len(_ELLIPSIS)] + _ELLIPSIS
 
@@ -231,7 +237,7 @@ class OutputPosition(WireMessage):
 
     offset: int
     rotated: int | None
-    """The inode of the newest rotated file."""
+    """The inode of the log's newest rotated file. When it changes, the log has been rotated."""
     rest: bytes = b""
     """The beginning of an unfinished line."""
     is_rotating: bool = False
@@ -240,10 +246,10 @@ class OutputPosition(WireMessage):
 
 
 class LogTailReader:
-    """Reads new lines of a member's log file, across rotations and restarts of the member.
+    """Reads new lines of a member's log file like `tail -f`, across rotations and restarts of the member.
 
-    A rotation copies the content to `NAME.1` and truncates the file. The follower then reads the rest in `NAME.1`, or
-    in an older file if there were several rotations. It misses only lines that were deleted before it came there.
+    A rotation copies the log to `NAME.1` and truncates it. The reader then gets its unread lines from `NAME.1`, or from
+    an older file after several rotations. It misses only lines whose file was deleted before they were read.
     """
 
     def __init__(
@@ -332,7 +338,10 @@ class LogTailReader:
         return len(ends) > 1 or time.time() - copy.st_ctime > _MAX_ROTATION_DURATION_S
 
     def _find_rotation_number(self, at: OutputPosition) -> tuple[int, bool]:
-        """Return the number of the rotated file that a position is in now, and whether that content is gone."""
+        """Return the number N of the rotated file `NAME.N` that now holds a reader's position, and a flag.
+
+        The flag is True if the content at that position no longer exists.
+        """
         number = 1
         while (older := read_inode(build_rotated_path(self._path, number + 1))) not in {None, at.rotated}:
             number += 1
@@ -341,7 +350,10 @@ class LogTailReader:
         return number, is_shorter or (number > 1 and older != at.rotated)
 
     def _read_from_older_file(self, number: int, at: OutputPosition) -> list[bytes]:
-        """Return lines of a file that was rotated more than once. The next call continues after them."""
+        """Return the next unread lines from `NAME.2` or an older file, and advance the position.
+
+        This is needed if the log was rotated several times since the last read.
+        """
         path = build_rotated_path(self._path, number)
         new, inode = _read_at_offset(path, at.offset, max_bytes=self._max_read_bytes), read_inode(path)
         self.has_unread_output = True

@@ -1,9 +1,10 @@
 """Keeps a live member's output in its log file, even after a user has removed or renamed the file.
 
-A member has the file open, whatever its name is. A new file of the old name would stay empty. So a renamed file, for
-instance by logrotate, gets its name back. A removed file cannot get a name again. Its new content is moved to a new
-file again and again. The same happens for a member whose file could not be opened when it started: it writes to a file
-in memory.
+The member keeps writing to the file that it has open, so a new file at the old path would stay empty. Therefore a file
+that was renamed, for instance by logrotate, is renamed back.
+
+A removed file cannot get its name back. Instead, each check moves its new content to a new file at the log's path. The
+same is done for a member that writes to a file in memory because its log could not be opened when it started.
 """
 
 from __future__ import annotations
@@ -30,9 +31,9 @@ _OUTPUT_FDS = (1, 2)
 _CHECKS_UNTIL_NO_RECENT_OUTPUT = 10
 _UNCHANGED_CHECKS_UNTIL_IDLE = 2
 _MAX_RECOVERED_BYTES = 65536
-"""The maximum bytes to recover from a log that was removed while no supervisor ran.
+"""The maximum bytes to recover from the end of a log that was removed while no supervisor ran.
 
-The rest counts as removed by the user.
+Older output is not recovered, on the assumption that the user wanted to remove it.
 """
 _REMOVED_LOG_ADVICE = (
     "until the member is restarted, its output is copied to a new file each second; to make room, truncate a log "
@@ -40,7 +41,7 @@ _REMOVED_LOG_ADVICE = (
 )
 
 LOG_IN_MEMORY_LABEL = "log in memory"
-"""The label for a log file that could not be opened when the member started."""
+"""The problem label of a member that writes to memory, because its log could not be opened."""
 _IN_MEMORY_ADVICE = "until the member is restarted, its output waits in memory, and is moved there as soon as possible"
 _TRANSIENT_ERRNOS = frozenset(
     {
@@ -87,11 +88,10 @@ def _open_to_append(path: Path) -> int:
 
 
 def open_quaestor_process_log(path: Path) -> int:
-    """Open the log of one of quaestor's own processes, or a file in memory if the log is remote.
+    """Open the log of one of quaestor's own processes, or a file in memory if the log is on a remote disk.
 
-    Otherwise this works like `open_output`.
-
-    Closing a file waits for its server. So with such a file open, they could not start or end while that is away.
+    Closing a remote file waits for the file server. So a process with a remote log open could neither start nor exit
+    while that server is down. For a local log, this is the same as `open_output`.
     """
     return open_memory_log_buffer(path) if mounts.is_remote(path.parent) else open_output(path)
 
@@ -124,7 +124,8 @@ class MemberLogFile:
         self._size = 0
         """The size of the log at the last check.
 
-        For a removed file, it is the offset from which output is moved.
+        If the log was removed, this is instead the offset in the removed file at which the output that is yet to be
+        moved begins.
         """
         self._is_output_at_log_path = False
         self.has_no_recent_output = False
@@ -260,9 +261,10 @@ class MemberLogFile:
         return True
 
     def _recover_output(self) -> LogFileProblem | None:
-        """Recover the output of a member whose log was renamed or removed.
+        """Make a member's output reach the log's path again, after the log was renamed or removed.
 
-        A renamed file gets its name back. The output in a removed file is moved from now on.
+        A renamed file is renamed back. A removed file is kept open, and each later check moves its new content to the
+        log's path.
         """
         found = self._open_process_output()
         if found is None:
@@ -329,7 +331,7 @@ class MemberLogFile:
 
 
 def writes_to_removed_file(path: Path, process: ProcessId) -> bool:
-    """Return whether a process still writes to a removed file of this name."""
+    """Return whether a process still writes its output to a log that was deleted from this path."""
     if read_start_ticks(process.pid) != process.start_ticks:
         return False
     for number in _OUTPUT_FDS:
@@ -380,7 +382,11 @@ def move_unlinked_output(removed: int, path: Path, start: int = 0) -> None:
 
 
 def _restore_log_name(renamed: int, name: Path, path: Path) -> None:
-    """Rename a renamed log back to its path and empty it, leaving a copy under the other name."""
+    """Undo the renaming of a log that a member still writes to.
+
+    The file gets its original path back, and is emptied. Its previous content is copied to the name that the user gave
+    it.
+    """
     kept = name.with_name(f"{name.name}.new")
     flags = rotation.LOG_OPEN_FLAGS | os.O_CREAT | os.O_TRUNC
     target = os.open(kept, flags, PRIVATE_MODE)

@@ -58,7 +58,7 @@ def rotate(path: Path, *, max_bytes: int, files: int) -> bool:
 
     The previous `NAME.1` becomes `NAME.2`, and so on.
 
-    A live process has the file open for appending, so the file itself is only truncated. Output that comes during the
+    The log is not renamed, because a live process has it open for appending. Output that comes during the
     copy is copied, too. Output is lost only between the read that finds the end of the file and the truncation, which
     follows at once. These microseconds matter only for a process that writes without pause: it may lose some tens of
     lines.
@@ -123,9 +123,9 @@ def _copy_to_rotated_file(path: Path, source: int, files: int, *, max_total_byte
 
 
 def copy_content(source: int, target: int, offset: int = 0) -> int:
-    """Append the current content of a file, from an offset on, to another file; return the offset of its end.
+    """Append a file's content, from an offset on, to another file; return the source's end offset.
 
-    The kernel copies.
+    It uses sendfile(2), so the data does not pass through this process.
     """
     end = os.fstat(source).st_size
     while offset < end and (count := os.sendfile(target, source, offset, end - offset)):

@@ -1,12 +1,12 @@
-"""Records the times at which a member wrote its output.
+"""Records when a member wrote its output, so that log lines can be shown and selected by time.
 
-A member writes straight into its log, so nothing sees its lines pass. But its supervisor checks the size of the log
-every second, or every fourth one while the member is quiet. After a write it records the new size, and the time of the
-last write, in the offset index: a hidden file beside the log. `adapters.output.line_times` finds the time of a line
-there.
+A member writes directly into its log, so nothing can add timestamps. Instead, its supervisor checks the log's size
+every second, or every four seconds while the member is quiet. If the log has grown, the supervisor appends the new size
+and the time of the last write to the offset index, a hidden file next to the log. `adapters.output.line_times` looks up
+the time of a line in that index.
 
-Times count from the machine's boot, so nothing is wrong after the clock was set. The index names the log by its inode,
-so it belongs to the same content after anyone has renamed it.
+The times count from the machine's boot, so they stay right when the clock is set. The index identifies its log by
+inode, so it still matches after the log was renamed.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ from quaestor_actors.util.atomic_file import write_atomically
 from quaestor_actors.util.bounded import UnresponsiveError
 
 MAX_LOG_CHECK_GAP_S = 10.0
-"""The longest normal gap between two checks of a log's size, in seconds.
+"""The longest normal time between two checks of a log's size, in seconds.
 
-After a longer gap, only the last line gets a time.
+If more time has passed, the write times of the new lines count as unknown, except that of the last line.
 """
 _INDEX_ENTRY_LAYOUT = struct.Struct("=dQ")
 """The binary layout of an index entry: the seconds since boot, and the log's size at that time."""
@@ -44,15 +44,16 @@ _LOG_BYTES_PER_INDEX_ENTRY = 512
 _MAX_INDEX_CAPACITY = 16384
 """The maximum number of entries in the index of write times, however large its log is.
 
-An index may take a thirtieth of the size of its log, but at least 16 kB and at most 256 kB.
+An index may grow to a thirtieth of its log's size, with a limit of no less than 16 kB and no more than 256 kB.
 """
 _THINNING_JITTER_STEPS = 1024
 CLOCK_JUMP_THRESHOLD_S = 0.5
 """The shift of the boot time, in seconds, above which the wall clock counts as having been set."""
 MIN_INDEX_ENTRY_GAP_S = 1e-6
-"""The minimum seconds between the times of two index entries.
+"""The seconds by which a new index entry is at least later than the previous one.
 
-Only a pair of entries that encloses lines of unknown time has the same time twice.
+This keeps the times distinct, because two entries with the same time are the marker for lines whose write time is
+unknown.
 """
 
 
@@ -80,11 +81,11 @@ class WriteTimeIndexHeader:
 class WriteTimeIndex:
     """An index of the sizes that a log had at certain times, which tells when lines were written.
 
-    Lines that end between two sizes have the later time.
+    A line gets the time of the first entry whose size reaches the line's end.
 
-    A line that ends exactly at a size has that entry's time. The first entry has the size 0, and a time before all
-    lines; minus infinity if it is not known when the log began. Two entries with the same time enclose lines that no
-    supervisor has seen in time: they were written at that time or before.
+    The first entry has the size 0 and a time before all lines, or minus infinity if it is unknown when the log began.
+    Two entries with the same time mark lines that were written while no supervisor checked the log. These lines were
+    written at that time or earlier.
     """
 
     times: array[float]
@@ -109,9 +110,10 @@ class WriteTimeIndex:
         )
 
     def _select_positions_to_keep(self, now: float, share: float) -> list[int]:
-        """Return the positions of the index entries to keep when the index is thinned out.
+        """Return the positions of the entries to keep when the index is made smaller.
 
-        They keep the error of each time within `share` of its age.
+        Old entries are kept more sparsely: a line's time becomes wrong by at most the fraction `share` of the line's
+        age.
         """
         times, last = self.times, len(self.times) - 1
         kept, following, is_pair = [last], times[last], False
@@ -155,7 +157,7 @@ def read_index_file(index_file: Path) -> tuple[WriteTimeIndexHeader, WriteTimeIn
 def _read_last_entry(index_file: Path) -> tuple[WriteTimeIndexHeader, int, tuple[float, int]] | None:
     """Return an index file's header, number of entries and last entry, or None if it has no entries.
 
-    A supervisor may adopt a thousand members at once, so it does not read all their entries.
+    The other entries are not read, because a supervisor may have to do this for a thousand adopted members at once.
     """
     try:
         with paths.open_regular_file(index_file) as file:
@@ -186,7 +188,7 @@ class WriteTimeRecorder:
     """Records the write times of one log in its offset index."""
 
     def __init__(self, log: Path, found: os.stat_result | None = None) -> None:
-        """Start before the member writes, or continue the index of a previous supervisor.
+        """Create a recorder for a new member's log, or for one that a previous supervisor has indexed.
 
         Args:
             log: the file.
@@ -200,14 +202,14 @@ class WriteTimeRecorder:
         self._last_entry = (-inf, 0)
         """The time and the size in the last entry of the index."""
         self._initial_log_stat = found or _stat_or_none(log)
-        """The log's `stat` result from when this recorder was created.
+        """The log's `stat` result from when this recorder was created, kept until it is in the index.
 
-        It is None if there was no log, and once it has been recorded.
+        It is None afterwards, and if the log did not exist.
         """
         self._all_writes_seen_until = inf
-        """The time until which all writes to the log were recorded, in seconds since the boot.
+        """The time up to which the index has every write to the log, in seconds since the boot.
 
-        It is infinite while each check sees all writes.
+        It is infinity as long as no write has been missed.
         """
         self.has_failed_index_write = False
         """Whether the last attempt to write the index file has failed."""
@@ -340,7 +342,7 @@ class WriteTimeRecorder:
         write_atomically(self._path, self._header.to_bytes() + _INDEX_ENTRY_LAYOUT.pack(*self._last_entry))
 
     def _holds_previous_log_content(self, rotated: os.stat_result) -> bool:
-        """Return whether a rotated file has the log's previous content, by a rename or a copy."""
+        """Return whether a rotated file is the renamed log, or a copy of the log's previous content."""
         at, size = self._last_entry
         is_copy = rotated.st_size >= size and rotated.st_mtime >= at + self._header.boot_time - 1
         return is_copy or rotated.st_ino == self._header.inode

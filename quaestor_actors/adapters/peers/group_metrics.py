@@ -20,7 +20,8 @@ QUERY_TIMEOUT_S = 0.5
 class GroupMetricsClient:
     """Fetches the metrics of groups from the peers daemon, one query at a time.
 
-    If the daemon hangs, only the first request for the metrics page waits.
+    If the daemon hangs, the first caller waits for the timeout. Later callers get an empty result at once, until that
+    query ends.
     """
 
     def __init__(self, directory: str) -> None:

@@ -1,4 +1,7 @@
-"""A connection over which the peers daemon sends the services of local groups. Reading never blocks."""
+"""Receives from the peers daemon the list of services that group members on this host have registered.
+
+Reading from the connection never blocks.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Writes and reads the file of a backup."""
+"""Writes and reads the backup files of `quaestor backup` and `quaestor restore`."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ def _check_file_may_be_replaced(path: Path, backup: Backup, *, is_forced: bool) 
 def _open_backup(path: Path) -> Iterator[BinaryIO]:
     """Open a backup file for reading, after checking that it begins like a backup.
 
-    Another file may be endless, or have no lines.
+    The check keeps the caller from reading some other file, which might be endless or one huge line.
     """
     remote_disks.require_responsive_disk(path)
     try:

@@ -1,4 +1,4 @@
-"""Writes configuration files that come from another host."""
+"""Saves configuration files that were received from another host over this host's own files."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from quaestor_actors.util.atomic_file import write_temporary_replacement
 def write_configuration_files(contents: Mapping[Path, bytes]) -> None:
     """Write configuration files, replacing only those whose contents differ.
 
-    A link stays, and the file behind it is replaced.
+    If a path is a symlink, its target is replaced and the link is kept.
 
-    Each file keeps its owner and mode. A new one gets those of the first file, which must exist.
+    Each file keeps its owner and mode. A new file gets those of the first file in `contents`, which must exist.
 
     Raises:
         OperationError: a file cannot be written. All are written under other names first, so no file has changed then.

@@ -57,7 +57,7 @@ class CounterFile:
         )
 
     def observe(self, buckets: HistogramBuckets, duration_s: float, *, base: int = 0) -> None:
-        """Add a duration to the histogram whose counters begin at `base`."""
+        """Count a duration in a histogram. `base` is the index of the histogram's first counter in this file."""
         self.add(base + buckets.find_bucket_index(duration_s))
         self.add(base + buckets.sum_index, duration_s)
 
@@ -112,9 +112,9 @@ def _read_inode(path: Path) -> int | None:
 
 
 def read_counters(path: Path) -> tuple[float, ...]:
-    """Return the counters in a file, or an empty tuple if it does not exist.
+    """Return the values of the counters in a file, or an empty tuple if it does not exist.
 
-    Counters beyond the last one are 0.
+    A counter whose index is beyond the end of the tuple has the value 0.
     """
     try:
         content = path.read_bytes()

@@ -1,12 +1,11 @@
 """Writes and reads the event logs, which keep the latest events on disk.
 
-Each writer has a ring of two files of JSON lines, which outlives its process.
+Each writer has its own event log (also called a ring), which outlives its process and consists of two files of JSON
+lines. When the newer file is full, it replaces the older one. So a log holds between one and two full files of events.
+Readers skip lines that are incomplete or hold no event.
 
-When the newer file is full it replaces the older one, so a ring holds between one and two times its size. Readers skip
-lines that are torn or no events.
-
-Each line has the time of the machine's boot, by the wall clock at the time of writing. If the clock was set since then,
-readers correct the times of this boot's events, so that the newest events do not look old.
+Each line also stores when the machine was booted, by the wall clock at the time of writing. If the clock was set since
+then, readers use this to correct the times of this boot's events, so that the newest events do not look old.
 """
 
 from __future__ import annotations
@@ -30,9 +29,9 @@ from quaestor_actors.util import paths
 
 MAX_EVENT_FILE_BYTES = 1_000_000
 _MAX_EVENT_BYTES = 16_384
-"""The number of bytes that are read from the end of a file to find its last event.
+"""The number of bytes that are read from the end of an event log to find its last event.
 
-If that event is longer, the whole tail is read.
+If that event is longer, this shortcut is not used, and the log is read as usual.
 """
 MAX_OUT_OF_ORDER_S = 10.0
 """The maximum seconds by which an event may reach its log late or out of order."""
@@ -52,7 +51,7 @@ class EventLog:
     """The event log of one writer, kept in two files that are rotated."""
 
     def __init__(self, path: Path, *, max_bytes: int = MAX_EVENT_FILE_BYTES) -> None:
-        """Store the path of the newer file; the older one is next to it. The first `append` opens them."""
+        """Store the paths of the log's two files and their size limit, without opening anything."""
         self.path = path
         self._older_path = build_older_log_path(path)
         self._max_bytes = max_bytes
@@ -105,7 +104,7 @@ class EventLogReader:
         self._offset = 0
 
     def read_new_lines(self) -> list[bytes]:
-        """Return the whole lines that were added since the last call. To parse them takes much longer.
+        """Return the whole lines that were added since the last call, unparsed, because parsing is slow.
 
         Raises:
             OperationError: only another user can read them.
@@ -190,8 +189,8 @@ class ClusterEventReader:
     ) -> list[Event]:
         """Return the events that were added since the last call, the oldest first, filtered as by `filter_events`.
 
-        Of each ring, only the newest `count` events are parsed. `changed_rings` has the rings that have changed, if
-        that is known.
+        Of each event log, only the newest `count` matching events are parsed. If the caller knows which event logs have
+        changed, it passes their paths as `changed_rings`, and only those are read.
         """
         found: list[Event] = []
         for path in sorted(changed_rings or self._directory.glob("*.events")):
@@ -224,7 +223,7 @@ def _iter_newest_matches(
 
 
 def read_latest_events(directory: Path, *, max_bytes: int, since: float = 0.0) -> tuple[list[Event], float]:
-    """Return the newest events of all event logs in a directory, and since when none is missing.
+    """Return the newest events of all logs in a directory, and the time from which that list is complete.
 
     Args:
         directory: the cluster's.
@@ -268,7 +267,10 @@ def _read_latest_from_log(path: Path, max_bytes: int, since: float) -> tuple[lis
 
 @lru_cache(maxsize=1024)
 def _read_last_line(path: Path, _inode: int, _size: int) -> bytes:
-    """Return the last line of a file. The cache key omits the mtime: the clock may have been wrong then."""
+    """Return the last line of a file, cached by the file's path, inode and size.
+
+    The modification time is not part of the cache key, because the clock may have been wrong when the file was written.
+    """
     data, _ = _read_tail(path, _MAX_EVENT_BYTES)
     return data.rstrip(b"\n").rpartition(b"\n")[2]
 

@@ -106,7 +106,10 @@ class HistoryStore:
         self._fallback_file = None if runtime is None else runtime / _UNWRITTEN_ENTRIES_FILE_NAME
         self._unwritten_entries: dict[int, HistoryEntry] = {}
         self._provisional_entry_numbers: set[int] = set()
-        """The entry numbers assigned while the directory could not be read. A file may have them already."""
+        """The numbers that new entries were given while the history's directory could not be read.
+
+        They are only guesses, because a file with the same number may already exist.
+        """
         self._last_number = 0
         self._last_good_entry: HistoryEntry | None = None
         self.write_error = ""
@@ -215,9 +218,9 @@ class HistoryStore:
         return entry
 
     def record_canary(self, entry: HistoryEntry, canary: Canary | None) -> HistoryEntry:
-        """Record the canary of a history entry, which says how many members get its configuration.
+        """Record in a history entry how many members get its configuration as a canary.
 
-        The entry is then on trial. If writing fails, `write_error` says why.
+        This also resets the entry's result to "on trial". If writing fails, `write_error` says why.
         """
         limited = replace(entry, canary=canary, result=ConfigurationOutcome.TRIAL, judged_at=None)
         self._write_entry(limited)
@@ -315,7 +318,11 @@ class HistoryStore:
 
 
 def _close_superseded_trials(entries: list[HistoryEntry]) -> tuple[HistoryEntry, ...]:
-    """Return the history entries, with each open trial that a later entry has ended set to replaced."""
+    """Return the history entries with the result "replaced" for those that never got a verdict.
+
+    This applies to each entry but the newest that is still on trial or a canary, because the next entry has superseded
+    it.
+    """
     return tuple(
         replace(each, result=ConfigurationOutcome.REPLACED, judged_at=following.at)
         if each.result in {ConfigurationOutcome.TRIAL, ConfigurationOutcome.CANARY}
@@ -368,7 +375,8 @@ def _read_entry(file: Path) -> HistoryEntry:
 def _parse_entry(document: _EntryJson) -> HistoryEntry:
     """Build a history entry from its JSON form.
 
-    Another version may have other fields. New fields have a default.
+    The file may come from another version of quaestor: unknown keys are ignored, and keys that were added later have
+    defaults.
     """
     if document["version"] != FORMAT_VERSION:
         raise ValueError(f"version {document['version']}")

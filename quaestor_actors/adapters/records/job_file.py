@@ -17,16 +17,16 @@ class JobHistoryFile:
     """The file `AGENT.runs`, which holds the record of a job's runs."""
 
     def __init__(self, log_directory: Path, agent: str, *, runtime: Path) -> None:
-        """Store the path of the job's history file, without opening it.
+        """Store the path of the job's history file in the log directory, without opening it.
 
-        The runtime directory keeps a history that cannot be written there.
+        If that file cannot be written, the history is saved in the runtime directory instead.
         """
         self.path = log_directory / f"{agent}.runs"
         self._fallback_file = runtime / self.path.name
 
     @property
     def has_unsaved_history(self) -> bool:
-        """Whether the latest history could not be saved, and is only in the runtime directory."""
+        """Whether the latest history is only in the runtime directory, because writing the log directory failed."""
         return self._fallback_file.exists()
 
     def load(self) -> JobHistory:

@@ -1,10 +1,11 @@
-"""Keeps the secrets of recent configurations, so that a failed change can be rolled back.
+"""Saves the secrets of recent configurations, so that a failed change can be rolled back.
 
-That also works after a new launch.
+The configuration history in the log directory holds only a digest of the secrets. The secrets themselves are saved in
+the runtime directory, which does not survive a reboot.
 
-The history lies in the log directory, and has only their digest. The secrets themselves stay in the runtime directory,
-which ends with the machine's boot. Those that come from a file on a disk have a copy in a persistent directory, which
-only the launcher uses. Those from the environment or from a file in memory never reach a disk.
+For a rollback after a new launch, secrets that were read from a file on a disk are also copied to a persistent
+directory, which only the launcher uses. Secrets from the environment or from a file in memory are never written to a
+disk.
 """
 
 from __future__ import annotations
@@ -33,16 +34,16 @@ SecretFiles = Mapping[Path, str]
 """The text of each file in the secrets' directory, by path."""
 
 _last_secret_values: dict[Path, frozenset[str]] = {}
-"""The last secret values of each runtime directory.
+"""The secret values that were last read from each runtime directory.
 
-They stay masked between the directory's removal and the launcher's next check of it.
+If the directory is removed, this keeps them masked in output until the launcher next checks the directory.
 """
 
 
 if TYPE_CHECKING:
 
     class _SecretsJson(TypedDict, total=False):
-        """The file with the secrets of one configuration. A missing or damaged file has no keys."""
+        """The JSON form of one configuration's saved secrets. It is empty if the file is missing or damaged."""
 
         secrets: dict[str, str]
         """The configuration's secrets by name, as text (see `Configuration.secrets`)."""
@@ -113,7 +114,7 @@ def find_persistent_directory(environ: Mapping[str, str], logs: Path) -> Path | 
 
 
 def copy_secrets_to_disk(files: SecretFiles, persistent_directory: Path) -> None:
-    """Copy the saved secrets to the directory that survives reboots, if they came from a disk.
+    """Copy to the directory that survives reboots those secrets that were read from files on a disk.
 
     All other secrets in that directory are removed.
 
@@ -145,9 +146,9 @@ def copy_secrets_from_disk(persistent_directory: Path, directory: Path) -> None:
 
 
 def _select_secrets_from_disk(text: str) -> str:
-    """Reduce a saved secrets file's JSON to the secrets that are stored on a disk anyway.
+    """Filter the JSON text of a saved secrets file, keeping only the secrets that come from files on a disk.
 
-    Return an empty string if there are none.
+    Only those may be copied to the persistent directory. Return an empty string if there are none.
     """
     document = _parse_document(text)
     secrets = document.get("secrets", {})
@@ -160,9 +161,9 @@ def _select_secrets_from_disk(text: str) -> str:
 
 
 def _is_secret_on_disk(name: str, content: str) -> bool:
-    """Return whether a secret is currently the content of a file on a disk.
+    """Return whether a secret's name is the path of a file on a disk that still has this content.
 
-    A secret from a variable is not, because its name is no absolute path.
+    The result is False for a secret from an environment variable, because its name is not an absolute path.
     """
     try:
         return (
@@ -200,7 +201,7 @@ def restore_secrets(
 ) -> Configuration:
     """Return a configuration from the history with its saved secrets filled in.
 
-    Where they are gone, the loader reads the current ones.
+    If the saved secrets no longer exist, they stay empty, and the configuration's loader reads the current ones.
 
     Args:
         configuration: without its secrets.
@@ -234,9 +235,9 @@ def read_secret_values(directory: Path) -> frozenset[str]:
 
 @lru_cache(maxsize=4)
 def _read_values_to_mask(files: frozenset[tuple[str, int]]) -> frozenset[str]:
-    """Return the values to mask from saved secrets files, each given as a path and an inode.
+    """Return the secret values to mask in output, from saved secrets files given by path and inode.
 
-    A file is replaced, never changed.
+    The result is cached. The inode reveals a change, because these files are always replaced, never edited.
     """
     return frozenset(value for path, _ in files for value in _read_document(Path(path)).get("values", ()))
 

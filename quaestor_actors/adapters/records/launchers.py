@@ -17,13 +17,13 @@ from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.directory_names import build_stable_path
 
 STANDALONE_BALANCER_PATTERN = re.compile(r"loadbalancer-[0-9]+")
-"""The pattern of the cluster names that `quaestor load-balancer` uses."""
+"""The pattern of the cluster name under which `quaestor load-balancer` runs a balancer on its own."""
 
 
 def select_default_clusters(names: list[str]) -> list[str]:
     """Return the clusters that a command may refer to when the user has named none.
 
-    If there is exactly one other cluster, a balancer that runs alone is never meant.
+    If exactly one cluster is more than a standalone balancer, only that one is returned. Otherwise all are.
     """
     clusters = [name for name in names if not STANDALONE_BALANCER_PATTERN.fullmatch(name)]
     return clusters if len(clusters) == 1 else names

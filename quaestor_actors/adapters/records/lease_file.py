@@ -1,6 +1,7 @@
 """Stores the registry's etcd lease in a file, so that a restarted registry actor can reuse it.
 
-It also keeps the incarnations that followers know. So a crash changes nothing in the store, nor for balancers.
+The file also holds the incarnation numbers that the actor has given out for other clusters' locations. So after a crash
+of the actor, neither etcd nor the balancers see any change.
 """
 
 from __future__ import annotations
@@ -26,13 +27,16 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SavedLease:
-    """The registry's saved etcd lease, with the incarnations of other clusters' locations."""
+    """The state that a restarted registry actor takes from its predecessor, above all its etcd lease."""
 
     lease: int
     ttl_s: float
     """The lease's time to live, in seconds."""
     kept_incarnations: Mapping[str, tuple[int, int]] = field(default_factory=dict)
-    """The incarnations of other clusters' locations; see `core.registry.registrar_state.RegistrarState`."""
+    """The incarnation numbers that this registry has given out for locations registered by other clusters.
+
+    They are saved so that a restart does not change them; see `core.registry.registrar_state.RegistrarState`.
+    """
 
 
 class LeaseFile:

@@ -1,7 +1,7 @@
-"""Locks by which a cluster's launcher and actor system are found when their runtime directory is gone.
+"""Makes a cluster's launcher and actor system findable even after their runtime directory was removed.
 
-A process lock is a locked file in memory whose content names the directory. The kernel lists the lock with the pid of
-its process. The lock ends with the process, and no child inherits it.
+Each such process holds a "process lock": a lock on an in-memory file that contains the directory's path. Other
+processes find the holder's pid in /proc/locks. The lock is released when its process ends, and no child inherits it.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _PROC_LOCKS = Path("/proc/locks")
 _DELETED_LOCK_PATH_SUFFIX = "/launcher.lock (deleted)"
 """The suffix that /proc shows for a launcher's lock file after its directory was removed.
 
-Launchers of version 0.1.0 hold no process lock.
+It is the only way to find launchers of version 0.1.0 in that case, because they hold no process lock.
 """
 
 
@@ -81,9 +81,9 @@ def find_lock_holder(role: ProcessRole, directory: Path) -> ProcessId | None:
 
 
 def find_launchers_without_lock(base: Path) -> dict[Path, int]:
-    """Return the pids of old launchers that hold no process lock, by their removed runtime directory.
+    """Find the launchers of version 0.1.0 whose runtime directory below `base` was removed.
 
-    Only directories below `base` count.
+    Return their pids by that directory. They need this separate search because they hold no process lock.
     """
     with_lock = {each.pid for each in find_lock_holders(ProcessRole.LAUNCHER).values()}
     found = {}

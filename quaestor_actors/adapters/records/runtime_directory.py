@@ -36,12 +36,13 @@ _DEFAULT_ADDRESS = "127.0.0.1"
 LOG_DIRECTORY_ERROR_FILE_NAME = "logs.error"
 """The name of the file that says why the launcher cannot write the log directory.
 
-A command might hang for ever if it tried that itself.
+Commands read this file instead of testing the log directory themselves, which could hang for ever.
 """
 COOKIE_COPY_FILE_NAME = "groups.cookie"
 """The name of the runtime directory's copy of the cookie that several hosts share.
 
-The launcher may have got the cookie from its environment, or the original file may hang.
+The copy is needed because the cookie may exist only in the launcher's environment, or in a file whose file system
+hangs.
 """
 
 
@@ -55,9 +56,9 @@ class ActorSystemRecord:
     configuration: str | None = None
     """The path of the main configuration file, or None if the cluster was started from Python."""
     address: str = _DEFAULT_ADDRESS
-    """The address on which the actor system listens.
+    """The network address of this host on which the actor system listens.
 
-    Its clients have to listen on the same one.
+    A process that connects to the actor system must listen on the same address.
     """
     cookie_file: str | None = None
     """The path of the cookie, or None if it is in the cluster's runtime directory."""

@@ -1,8 +1,8 @@
-"""The state file of an agent: a journal of its members, from which a new supervisor continues.
+"""Saves the state of an agent and its members in a journal file, from which a new supervisor continues.
 
-Each change adds a line, and the last line about a member counts. Now and then the file is replaced by a new one without
-outdated lines. Damaged lines are ignored, and so are whole files of another boot or version. Processes are named by pid
-and start time, so that a wrong file never leads to a foreign process.
+Each change appends a line, and the last line about a member counts. Now and then the file is rewritten without its
+outdated lines. Damaged lines are ignored, and so are whole files from another boot or format version. Processes are
+identified by pid and start time, so that a stale file never leads to an unrelated process.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ from quaestor_actors.util.atomic_file import write_atomically
 FORMAT_VERSION = 3
 
 MAX_OUTDATED_LINES = 200
-"""The number of outdated lines that the state file may gather before it is rewritten.
+"""The number of outdated lines that a state file may gather before it is rewritten without them.
 
-They are counted beyond one outdated line for each member.
+In addition to this number, one outdated line per member is allowed.
 """
 
 _DEFAULT_MEMBER = SupervisedMember(member_id="")
-"""A member with the default values for the keys that are missing in its saved line."""
+"""A placeholder member that supplies the default for each field that a saved member's line lacks."""
 
 if TYPE_CHECKING:
 
@@ -160,9 +160,9 @@ class AgentStateFile:
         """Store the file's path, without opening it."""
         self.path = path
         self._saved_agent_state: AgentState | None = None
-        """The agent state that the file holds, or None if it is unknown.
+        """The agent state that was last written to the file, or None if the file's content is unknown.
 
-        If it is unknown, the next save replaces the file.
+        With None, the next save rewrites the whole file instead of appending the changes.
         """
         self._line_count = 0
         self._saved_inode_and_size: tuple[int, int] | None = None
@@ -406,9 +406,10 @@ def _parse_rollout(document: _RolloutJson) -> Rollout:
 
 
 def _parse_trial(document: _TrialJson) -> Trial:
-    """Build a trial from its JSON form.
+    """Build the trial of a configuration change from its JSON form.
 
-    Its specifications are not stored, because they come with the configuration.
+    The agent's settings that the trial refers to are not in the file, because the supervisor gets them with the
+    configuration.
     """
     return Trial(
         change_number=int(document["number"]),

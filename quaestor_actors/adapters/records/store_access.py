@@ -1,9 +1,8 @@
 """Passes a cluster's etcd settings to a peers daemon that runs as another user.
 
-That daemon belongs to an agent's `user`, and cannot enter the runtime directory.
-
-It asks the launcher at an abstract Unix socket, and gets files for a directory of its own: `stores.json`, the files
-that this names, and a certificate for messages between hosts. It never gets the cookie.
+Such a daemon runs as an agent's `user`, who cannot enter the cluster's runtime directory. So it connects to the
+launcher's abstract Unix socket, and receives files to store in a directory of its own. These are `stores.json`, the
+files that `stores.json` refers to, and a certificate for messages between hosts. The daemon never gets the cookie.
 """
 
 from __future__ import annotations
@@ -51,7 +50,7 @@ def _hash_directory_path(directory: Path) -> str:
 def send_etcd_access_files(connection: socket.socket, files: Mapping[str, bytes], *, refusal: str = "") -> None:
     """Send the files with etcd's settings to a peers daemon, or the reason for refusing them.
 
-    They travel in a file in memory, so that the sender never waits.
+    Only the descriptor of an in-memory file with this answer is sent, so that sending never blocks.
 
     Raises:
         OSError: the other side has gone.

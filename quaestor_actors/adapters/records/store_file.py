@@ -1,6 +1,7 @@
 """Writes and reads `stores.json`, which tells the peers daemon how to reach a cluster's etcd.
 
-The daemon of this user gets the settings without a password, and gets the cookie from another file.
+The file itself contains neither etcd's password nor the cookie. A daemon that runs as the cluster's user reads the
+cookie from another file.
 """
 
 from __future__ import annotations
@@ -19,9 +20,9 @@ from quaestor_actors.core.spec import ClusterSpec, StoreSpec
 
 STORES_FILE_NAME = "stores.json"
 IDENTITY_FILE_NAME = "groups.identity"
-"""The name of the file with the certificate and key that another user's daemon gets.
+"""The name of the file with the certificate and key for a peers daemon that runs as another user.
 
-They replace the cookie in that user's copy of the files.
+That daemon does not get the cookie, and uses this file in its place.
 """
 
 
@@ -64,7 +65,7 @@ class ClusterEtcdSettings:
     """The connection settings of the cluster's etcds, or an empty tuple if it has none."""
     has_other_hosts: bool
     has_managed_etcd: bool = False
-    """Whether the cluster has started its etcd itself, in which case that etcd loses no data."""
+    """Whether quaestor itself runs the cluster's etcd. Such an etcd can be relied on to keep its data."""
     services: Mapping[str, frozenset[str]] = field(default_factory=dict)
     """The services that each agent registers for its members."""
     host: ClusterHost | None = None

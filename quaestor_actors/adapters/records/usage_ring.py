@@ -1,7 +1,7 @@
 """Stores the last hour of samples of the CPU use, memory and load of a host's members.
 
-Each step of the hour has a file, which the same step of the next hour replaces. So the directory never grows, and the
-hour outlives every restart. A file has the time in its first line, and a line of JSON for each member.
+There is one file for each minute of the hour, which is overwritten an hour later. So the directory never grows, and the
+samples survive every restart. A file has the time in its first line, followed by one line of JSON for each member.
 """
 
 from __future__ import annotations
@@ -18,7 +18,8 @@ USAGE_DIRECTORY_NAME = "usage"
 SAMPLE_INTERVAL_S = 60.0
 """The seconds between two samples of the members' CPU use, memory and load.
 
-Each sample reads all processes, and an idle API must use almost no CPU.
+The interval is long because each sample reads all processes in /proc, and the `api` actor must use almost no CPU while
+it is idle.
 """
 RETENTION_S = 3600.0
 

@@ -1,4 +1,7 @@
-"""The gRPC service to which clients report their calls (LRS): one open stream for each client."""
+"""Receives the counts of calls that xDS clients report, and attributes them to members.
+
+It implements xDS's load reporting service (LRS), with one open gRPC stream for each client.
+"""
 
 from __future__ import annotations
 
@@ -28,9 +31,9 @@ DELAY_AFTER_REPORT_S = 0.25
 """The delay after each report, so that a client that ignores the interval cannot occupy the loop."""
 
 MAX_REPORT_ENTRIES = 10_000
-"""The maximum number of services, and of localities, that are read from one client report.
+"""The maximum number of entries that are read from one client's report of its calls.
 
-The limit of the localities is for all services together.
+The limit applies to the report's services, and also to the localities of all its services together.
 """
 
 CallReportCallback = Callable[[ClientReport], None]

@@ -113,7 +113,7 @@ class ClientCatalog:
     def list_names(self, kind: ResourceKind) -> Collection[str] | None:
         """Return the names of all xDS resources of a kind, or None if not all services are known yet.
 
-        No listeners are listed. They are for gRPC clients, which name the one that they need.
+        For listeners the result is always empty: only gRPC clients use listeners, and they request each one by name.
         """
         if kind is ResourceKind.LISTENER:
             return ()

@@ -1,7 +1,8 @@
 """The xDS control plane, which tells standard gRPC clients where the members of each service are.
 
-It follows the balancer's view and runs on the balancer's loop. `catalog` makes the resources, `streams` serves them,
-and `call_reports` takes what clients say about their calls.
+It gets its data from the balancer's view of the locations, and runs on the balancer's event loop. The module `catalog`
+builds the xDS resources, `streams` sends them to clients, and `call_reports` receives the clients' counts of their
+calls.
 """
 
 from __future__ import annotations
@@ -47,11 +48,14 @@ from quaestor_actors.core.xds.user_agents import detect_dialect
 WEIGHT_UPDATE_INTERVAL_S = 2.0
 """The seconds between two updates of the members' weights while there are xDS clients.
 
-The balancer remembers demand for 3 s.
+Each update also asks the balancer to keep the loads fresh, and such a request lasts for 3 s.
 """
 
 SPILLOVER_CHECK_INTERVAL_S = 0.2
-"""The seconds between checks whether members of `same_host_first` services have spare capacity."""
+"""The seconds between two checks whether a host's calls must spill over to members on other hosts.
+
+This concerns services with `same_host_first`, whose local members may be full or failing.
+"""
 
 _GRPC_SERVER_OPTIONS = (
     # Envoy and others ask every few seconds whether the connection is alive, and would be sent away.
@@ -115,7 +119,7 @@ class XdsControlPlane:
         self._ip_by_registration: dict[Registration, str | None] = {}
         """The IP address of each usable member.
 
-        None: the first lookup has not ended. Empty: it has failed, and is retried.
+        The value is None while the first DNS lookup runs, and an empty string after a failed lookup, which is retried.
         """
         self._changed_services: set[_ServiceKey] = set()
         self._server: grpc.aio.Server | None = None
@@ -179,9 +183,10 @@ class XdsControlPlane:
         return any((member.address, member.location.port) == place for member in service.members)
 
     def mark_services_complete(self) -> None:
-        """Record that all services are known, and begin to send their endpoints to clients.
+        """Record that the balancer now knows all services, and begin to send their endpoints to clients.
 
-        A balancer that has just started knows none, and clients would drop their members if it said so.
+        Nothing is sent before, because a balancer that has just started knows no members, and clients would drop theirs
+        if it sent empty lists.
         """
         self._services.has_all_services = True
         self._changed_services.update(self._get_view().services)
@@ -192,7 +197,7 @@ class XdsControlPlane:
     def refresh_services(self, services: Iterable[_ServiceKey]) -> None:
         """Schedule a rebuild of the xDS resources of services that may have changed.
 
-        It runs after the current event.
+        The rebuild runs in the next iteration of the event loop.
         """
         if self._services.has_all_services:
             if not self._changed_services:
@@ -350,7 +355,8 @@ def _reports_orca(entry: LiveLocation) -> bool:
 def _build_service_tls(entries: Sequence[LiveLocation], before: ServiceTls | None) -> ServiceTls | None:
     """Return the TLS settings with which clients reach a service's members, or None for plain text.
 
-    With another `ServiceTls`, clients open all connections anew. So the names of earlier hosts stay.
+    The accepted host names include those of earlier members, because any change of the settings makes clients reopen
+    all their connections.
     """
     registrations = [entry.registration for entry in entries if entry.registration.location.use_tls]
     if not registrations:

@@ -44,16 +44,17 @@ The delays double: 0.05, 0.1, 0.2 and 0.4 s, about the time in which a service w
 """
 
 _RETRY_CONDITIONS = "unavailable,connect-failure,refused-stream,reset"
-"""The conditions on which clients retry a call.
+"""The kinds of failure after which xDS clients retry a call.
 
-gRPC knows only the first one, and Envoy's `unavailable` does not cover failures of connections.
+gRPC understands only `unavailable`. The others are for Envoy, whose `unavailable` does not cover failed connections.
 """
 
 _CIRCUIT_BREAKER_MAX_LIMIT = 2**31 - 1
-"""The value that lifts a circuit breaker's limit.
+"""The limit that effectively turns off the circuit breakers of xDS clients.
 
-Clients allow 1,024 requests at the same time unless they are told otherwise, and Envoy only 3 retries. Java before 2025
-reads a larger number as a negative one, and drops all calls: https://github.com/grpc/grpc-java/issues/11695.
+By default, clients allow only 1,024 concurrent requests, and Envoy only 3 concurrent retries. The value must not be
+larger: gRPC for Java before 2025 would read it as negative, and drop all calls
+(https://github.com/grpc/grpc-java/issues/11695).
 """
 
 _LEAST_REQUEST_CHOICES = 10
@@ -207,7 +208,8 @@ def build_endpoints(name: str, localities: Iterable[Locality], *, weighs_members
 def _set_balancing_policy(found: cluster_pb2.Cluster, policy: XdsBalancingPolicy) -> None:
     """Set the load-balancing policy of an xDS cluster resource.
 
-    Clients take the first listed policy that they know. Old clients use localities.
+    The resource may list several policies, and a client uses the first one that it supports. Old clients ignore that
+    list, and balance by locality.
     """
     round_robin = round_robin_pb2.RoundRobin()
     match policy:

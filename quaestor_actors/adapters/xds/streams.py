@@ -1,4 +1,4 @@
-"""The gRPC service of xDS: one open stream for each client."""
+"""Serves xDS over gRPC: keeps a stream open for each client, and sends it the resources it asks for."""
 
 from __future__ import annotations
 

@@ -111,8 +111,8 @@ def change_local_configuration(
 ) -> None:
     """Change the configuration of this host alone.
 
-    The launcher reads the configuration, and answers with a text. So the command reads it too, for its warnings, and
-    for errors with their own exit code.
+    The launcher reports errors only as text. So this command reads the configuration too, to print its warnings, and
+    to exit with the right code for each kind of error.
 
     Args:
         directory: the cluster's runtime directory.
@@ -169,9 +169,9 @@ def read_running_configuration(directory: Path, *, previous: Configuration | Non
 
 
 def build_rollout(directory: Path, hosts: str | None, *, carry: bool) -> HostRollout:
-    """Return a rollout of the configuration to the hosts named in `--hosts`.
+    """Return the `HostRollout` that applies the configuration to the hosts named in `--hosts`, one at a time.
 
-    With `carry`, the hosts get the configuration files of this host.
+    If `carry` is True (option `--carry`), this host's configuration files are copied to those hosts.
     """
     if hosts is None:
         raise click.UsageError("--carry needs --hosts: say --hosts all, or name some")

@@ -47,7 +47,7 @@ ReadyCallback = Callable[[str], None]
 def run_in_background(spec: ClusterSpec, launch: Callable[[ReadyCallback], int]) -> int:
     """Fork a background launcher for a cluster, and return an exit code in both parent and child.
 
-    The new process returns the exit code of the launcher, the calling one the exit code for the start.
+    The child returns when the launcher exits. The parent returns once the cluster has started, or has failed to.
 
     Raises:
         ConflictError: the cluster runs already.
@@ -162,7 +162,9 @@ def _report_status(pipe: int, status: str) -> None:
 def _read_log(path: Path, begins_at: int | None, descriptor: int) -> str:
     """Return the output that a background launcher has written since it started.
 
-    `begins_at` is None if the log file's disk is unresponsive.
+    `begins_at` is the offset in the log file at which that output begins. It is None if the file's disk does not
+
+    respond; then only the output that is buffered in memory is returned.
     """
     written = b""
     if begins_at is not None:

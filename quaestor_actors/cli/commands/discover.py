@@ -39,7 +39,7 @@ class FoundLocation:
     use_tls: bool | None
     """Whether the location uses TLS, or None if unknown.
 
-    The balancer's answer does not include this.
+    The balancer's answer does not say, so this is known only from the registry of a local cluster.
     """
 
     @property

@@ -36,7 +36,7 @@ from quaestor_actors.operations.waiting.outcome import RequestedChange
 CHANGE_TIMEOUT_S = 300.0
 
 _MAX_AUTO_CONFIRMATIONS = 3
-"""The number of times that `--yes` accepts a changed plan for the same configuration."""
+"""The number of times that `--yes` confirms a plan anew when it changes before it could be carried out."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -112,9 +112,9 @@ def _print_plans(rollout: HostRollout, plans: Mapping[str, ChangePlan], file: st
 def _begin_confirmed_change(
     rollout: HostRollout, host: str, plan: ChangePlan, options: ChangeOptions, file: str = ""
 ) -> RequestedChange:
-    """Start the confirmed configuration change on one host.
+    """Start the configuration change on one host, whose plan the user has confirmed.
 
-    If the plan has changed meanwhile, it is shown and confirmed again on a terminal.
+    If the plan has changed since then, show the new one and ask the user to confirm it, which needs a terminal.
     """
     confirmations_left = _MAX_AUTO_CONFIRMATIONS if options.skips_confirmation else 0
     while True:

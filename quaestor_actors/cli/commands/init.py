@@ -51,9 +51,9 @@ class _CommandWithTrailingProgram(click.Command):
     """A click command whose last argument is a program's command line, which has its own options."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Parse the arguments, and reject a `quaestor` option that comes after the program's name.
+        """Parse the arguments, and reject an option of `quaestor init` that is written after the user's program.
 
-        The program would get that option.
+        In that position it would be passed to the program, which is probably not what the user means.
         """
         has_separator = "--" in args
         own = {name for each in self.params for name in each.opts if name.startswith("--")}

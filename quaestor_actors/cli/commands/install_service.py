@@ -61,9 +61,11 @@ RELEASE_CGROUP_SCRIPT = (
     'own=$$(sed -n s/^0:://p /proc/self/cgroup); echo -cpu -memory > "/sys/fs/cgroup$${own%%/.control}'
     '/cgroup.subtree_control"'
 )
-"""The script that releases the control group of a killed launcher, as a launcher does itself when it exits.
+"""The shell script that turns off the CPU and memory controllers of the service's cgroup after a stop.
 
-systemd runs it in `.control` below the service.
+A launcher does this itself when it exits, but not when it is killed. systemd runs the script in the child cgroup
+
+`.control`, so the script strips that suffix from its own cgroup's path.
 """
 UNIT_NAME_PATTERN = re.compile(r"[A-Za-z0-9_][A-Za-z0-9:_.-]{0,199}")
 """The pattern of the unit names that systemd.unit(5) allows, without templates and escapes."""

@@ -183,9 +183,9 @@ def _describe_sample_use(reading: ConfigurationReading, directory: Path | None) 
 
 
 def _find_launch_directory(place: Path) -> Path:
-    """Return the current directory, preferring the configuration directory's path if both are the same.
+    """Return the current directory, spelled as `place` (the configuration directory) if both are the same.
 
-    That name may be a link that will lead to the next release.
+    `place` may be a symbolic link that a deployment later points to a new release, so it must not be resolved.
     """
     here = find_current_directory()
     # A service manager changes the directory, but does not set PWD, which would have the name.

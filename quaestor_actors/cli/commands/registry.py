@@ -79,9 +79,9 @@ def find_registry_source(config_directory: Path | None, name: str | None) -> Reg
 
 
 def _find_source_and_spec(config_directory: Path | None, name: str | None) -> tuple[RegistrySource, ClusterSpec | None]:
-    """Return the registry source that the options select, and the specification if `-c` was given.
+    """Return where to read the registry from, and the configuration that `-c` names, or None without `-c`.
 
-    See `find_registry_source`.
+    See `find_registry_source` for the errors.
     """
     if config_directory is None:
         try:

@@ -62,9 +62,11 @@ from quaestor_actors.operations.views.top import TopMeasurements, TopRow, build_
 from quaestor_actors.operations.waiting.goals import GoalProgress, MemberGoal, build_goals, check_goals
 
 FAST_POLL_INTERVAL_S = 0.5
-"""The short poll interval in seconds, used where the screen must update quickly.
+"""The short interval, in seconds, at which `top` polls when the screen must update quickly.
 
-It applies before the second poll, while a command is in progress, and between reads of a log.
+It is used once after the start, because CPU use is known only from the second poll on. It is also used while a
+
+command is in progress, and to follow a log.
 """
 SLOW_POLL_THRESHOLD_S = 1.0
 """The seconds after which `top` reports that a poll is unanswered, and for how long."""
@@ -263,7 +265,7 @@ class TopTerminal:
     # Texts about a member
 
     def _open_text_page(self) -> _TextPage | None:
-        """Return the log or explanation page that was just opened, or None for any other page."""
+        """Create the log or explanation page that the user has just switched to; return None for other pages."""
         row = self._find_selected_row()
         if row is None or self._state.page not in {TopPage.LOG, TopPage.WHY}:
             return None

@@ -66,7 +66,7 @@ def _wait_for_members(
 ) -> None:
     deadline = time.monotonic() + timeout_s
     cluster: str | None = None
-    """The name of the cluster, as soon as it has answered once."""
+    """The cluster's name, or None while the cluster has never answered."""
     while True:
         left_s = deadline - time.monotonic()
         try:

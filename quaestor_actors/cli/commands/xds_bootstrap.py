@@ -167,7 +167,7 @@ def _find_system_roots() -> str | None:
 
 
 def _require_xds_specs(reading: ConfigurationReading) -> tuple[BalancerSpec, XdsSpec]:
-    """Return the specifications of the balancer and of its xDS control plane.
+    """Return the balancer's settings and its xDS settings from a configuration.
 
     Raises:
         ConfigError: the configuration lacks one of them.

@@ -41,7 +41,7 @@ from quaestor_actors.util.secret_file import UNCHECKED_FILE_RULES, load_secret
 _FAILING_STATES = frozenset({MemberState.FAILED, MemberState.BACKING_OFF, MemberState.DEGRADED})
 """The member states that `quaestor doctor` reports as failing.
 
-Other states change by themselves, or were requested.
+The other states are no problem: they are temporary, or an operator has asked for them.
 """
 _DESCRIPTOR_USAGE_THRESHOLD = 0.9
 """The fraction of its file descriptor limit at which a process is reported as a finding."""

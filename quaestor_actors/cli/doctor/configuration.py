@@ -44,7 +44,7 @@ BALANCER_LABEL = "the balancer"
 
 
 def check_configuration(spec: ClusterSpec, base: Path) -> Iterator[Finding]:
-    """Yield a finding for each problem that a cluster with this specification has or would have here."""
+    """Yield a finding for each problem that this configuration has, or would have, on this machine."""
     directory = base / spec.name
     yield from _check_ports(spec, directory)
     if spec.has_other_hosts:
@@ -82,7 +82,7 @@ def _check_etcds(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
 
 
 def _check_successor_risks(spec: ClusterSpec) -> Iterator[Finding]:
-    """Yield a finding for each database or queue agent whose old and new process could run at once."""
+    """Warn of each agent, such as a database, that must not run twice but would when its process is replaced."""
     for agent in spec.agents:
         if (risk := describe_second_process_risk(agent)) is not None:
             what, remedy = risk
@@ -157,7 +157,7 @@ def _list_listening_ports(spec: ClusterSpec) -> list[tuple[str, str, int]]:
 def _check_cookie(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
     """Yield a finding if the cookie that several hosts share cannot be loaded.
 
-    Reading the configuration has already checked its file.
+    The cookie's file needs no further check here: it was checked when the configuration was read.
     """
     endpoint = build_host_endpoint(spec)
     # Reading the cookie removes it from the environment; --watch reads it again.

@@ -119,9 +119,9 @@ def check_machine_names(groups: Sequence[GroupView]) -> Iterator[Finding]:
 
 
 def _check_store(store_document: DaemonEtcdSnapshot) -> Iterator[Finding]:
-    """Yield the findings for an etcd that the peers daemon uses.
+    """Yield a finding for each problem of one etcd that the peers daemon uses.
 
-    The etcd is not queried if the daemon reports that it does not answer.
+    If the daemon already reports that this etcd does not answer, that is the finding, and the etcd is not queried.
     """
     if store_document["is_own"]:
         yield from check_built_in_etcd(parse_group_etcd(store_document))

@@ -100,7 +100,7 @@ class Keyboard:
                 termios.tcsetattr(self._input_fd, termios.TCSADRAIN, self._saved_attributes)
 
     def wake(self) -> None:
-        """Interrupt the current `wait`, or the next one. Any thread may call this."""
+        """Interrupt the current call of `wait_for_keys`, or the next one. Any thread may call this."""
         # A full pipe wakes the reader as well.
         with contextlib.suppress(BlockingIOError):
             os.write(self._wake_write_fd, b"!")

@@ -80,9 +80,9 @@ def _read_terminal_size(stream: TextIO) -> os.terminal_size:
 class Canvas:
     """A full-screen terminal display on which each frame replaces the previous one.
 
-    At the end, the last frame stays on the main screen.
+    When the `with` block ends, even by an exception or a handled signal, the terminal's settings are restored, and the
 
-    The terminal is as before after any end of the program that Python sees, and while the user has stopped it (Ctrl+Z).
+    last frame is printed on the normal screen. They are also restored while the program is suspended with Ctrl+Z.
     """
 
     def __init__(self, stream: TextIO, keyboard: Keyboard | None = None) -> None:

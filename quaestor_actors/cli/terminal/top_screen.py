@@ -125,7 +125,7 @@ class TopState:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Viewport:
-    """The contents of the screen at the time when a key is pressed."""
+    """The members or text rows that the user can scroll through, and how many fit on the screen."""
 
     members: Sequence[str]
     """The names of the members, in the order in which they are shown."""
@@ -213,9 +213,9 @@ def find_top_row(state: TopState, viewport: Viewport) -> int:
 
 
 def wrap_text_rows(lines: Sequence[str], width: int, *, first: int = 0) -> list[TextRow]:
-    """Wrap lines to a width, and return the resulting screen rows.
+    """Wrap lines to a width, and return the resulting screen rows, each with the number of its line.
 
-    `first` is the number of the first line, if there were lines before it.
+    The lines are numbered from `first`, which is above 0 if older lines have been discarded.
     """
     return [
         TextRow(number, part, text)
@@ -327,9 +327,9 @@ def render_text_page(title: str, state: TopState, viewport: Viewport, *, width: 
 
 
 def move_advice_to_top(lines: list[str]) -> list[str]:
-    """Return the lines of `quaestor explain` with the advice moved above the events.
+    """Return the output of `quaestor explain` with its section "what to do" moved above the events.
 
-    A command leaves the end of its output on the screen, but a page shows its beginning.
+    In a shell the user sees the end of that output first, but on a page of `top` its beginning.
     """
     if _ADVICE_TITLE not in lines:
         return lines
@@ -345,7 +345,7 @@ def render_help_page(state: TopState, *, width: int, height: int) -> list[str]:
 
 
 def _fill_screen(lines: list[str], below: list[str], height: int) -> list[str]:
-    """Pad or cut `lines` to the terminal's height, with `below` at the bottom."""
+    """Return exactly `height` lines: `lines`, padded or cut to fit, followed by the footer lines `below`."""
     below = below[-height:]
     visible_lines = lines[: height - len(below)]
     return [*visible_lines, *[""] * (height - len(below) - len(visible_lines)), *below]

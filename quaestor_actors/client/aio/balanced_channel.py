@@ -1,8 +1,8 @@
-"""A gRPC channel for asyncio that sends each call to the best location of a service.
+"""Provides an asyncio gRPC channel that sends each call to the best location of a service.
 
-Calls start on a channel that never connects. They pass the user's interceptors there, and then ours, which make the
-call on another channel, where `client.routing` decides. Meanwhile, callers already have gRPC's own call object, which
-they can await, iterate over, write to and cancel.
+Each call starts on a dummy channel that never connects. There it passes the user's interceptors, and then this
+module's, which make the real call at the location that `client.routing` chooses. Thus the caller gets gRPC's own call
+object at once, and can await it, iterate over it, write to it or cancel it while the location is being chosen.
 """
 
 from __future__ import annotations
@@ -218,9 +218,9 @@ class AsyncCallRouter:
     """Makes asyncio calls at the locations that the router chooses, with retries."""
 
     def __init__(self, router: CallRouter[grpc.aio.Channel], balancers: Balancers, *, max_tries: int) -> None:
-        """Store the router, the balancers, and the maximum number of tries of a call.
+        """Store the router, the balancers, and the maximum number of attempts of one call.
 
-        The maximum applies to calls without a stream of requests.
+        `max_tries` does not apply to calls with a stream of requests, which are attempted only once.
         """
         self.router = router
         self._balancers = balancers

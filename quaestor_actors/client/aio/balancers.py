@@ -115,7 +115,7 @@ class Balancers:
         return None
 
     def has_lost(self, target: XdsTarget) -> bool:
-        """Return whether the balancer that serves an xDS target has had an outage since it was found."""
+        """Return whether the balancer behind an xDS target has failed since `find_xds` returned the target."""
         return self._rotation.count_outages(target.balancer) != target.balancer_outage_count
 
     async def close(self) -> None:
@@ -163,9 +163,9 @@ class Balancers:
 async def _request_best_locations(
     request: DiscoverServicesRequest, stub: Any, limit_s: float
 ) -> DiscoverServicesResponse:
-    """Ask a balancer for the best locations, and for any locations if it names none.
+    """Ask a balancer for the least loaded locations. If it returns none, ask it for any healthy ones.
 
-    Only locations that report their load have a rank.
+    The first answer can be empty because the balancer ranks only locations that report their load.
     """
     deadline = time.monotonic() + limit_s
     best: DiscoverServicesResponse = await stub.DiscoverTopServices(request, timeout=limit_s)

@@ -18,7 +18,7 @@ class ReadAheadCall(grpc.aio.UnaryStreamCall[Any, Any]):
     def __init__(self, call: Any, buffered_messages: list[Any], error: grpc.aio.AioRpcError | None = None) -> None:
         """Store gRPC's call, and the message or the error that was already read from it.
 
-        An intercepted call raises its error only once.
+        The error must be stored, because an intercepted gRPC call raises it only once.
         """
         self._call = call
         self._buffered_messages = buffered_messages

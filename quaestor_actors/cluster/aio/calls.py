@@ -18,9 +18,9 @@ T = TypeVar("T")
 _SEND_FAILED_STATUS = (grpc.StatusCode.INTERNAL, "Internal error from Core")
 """The status that grpc.aio reports when a request could not be sent."""
 STATUS_TIMEOUT_S = 1.0
-"""The seconds to wait for the leader's real status after sending a request to it has failed.
+"""The seconds to wait for the leader's gRPC status after forwarding a streamed request has failed.
 
-That status may never come.
+The wait is limited because that status may never arrive.
 """
 
 
@@ -123,9 +123,10 @@ async def _relay_requests(requests: AsyncIterator[Any], leader_call: Any) -> Non
 
 
 class _LeaderCallStatus:
-    """The status with which the leader ends a call.
+    """Captures the gRPC status with which the leader ends a forwarded call.
 
-    If the leader ends it before all requests were sent, grpc.aio may put a status of its own in the place of this one.
+    If the leader ends the call before all requests were sent, grpc.aio may overwrite that status with an internal
+    error. This class keeps the leader's status.
     """
 
     def __init__(self, leader_call: Any) -> None:
@@ -155,7 +156,7 @@ class _LeaderCallStatus:
 
 
 def _run_coroutine_without_waiting(coroutine: Coroutine[Any, Any, T]) -> T:
-    """Return the result of a coroutine that has nothing to wait for."""
+    """Run a coroutine that never suspends from synchronous code, and return its result."""
     try:
         coroutine.send(None)
     except StopIteration as end:

@@ -1,4 +1,4 @@
-"""The SDK for groups, for programs with asyncio."""
+"""Provides `Cluster`, with which an asyncio program joins a group and elects a leader."""
 
 from __future__ import annotations
 
@@ -116,7 +116,7 @@ class Cluster(BaseCluster):
 
     @asynccontextmanager
     async def leading(self, *, exits: bool = True) -> AsyncIterator[Term]:
-        """Wait until this process leads, then run the `async with` block until the term's end cancels it.
+        """Wait until this process is the leader, then run the `async with` block. The term's end cancels it.
 
         If the block raises an error, or is cancelled by others, the next member leads.
 
@@ -134,7 +134,7 @@ class Cluster(BaseCluster):
 
     @asynccontextmanager
     async def _run_as_leader_work(self, lead: TermState, work: LeaderWork) -> AsyncIterator[Term]:
-        """Run an `async with` block as leader work, and cancel it when the term ends."""
+        """Run an `async with` block during a leader term, and cancel the block when the term ends."""
         cancellation, failure = CancelOnTermEnd(lead), ""
         try:
             with self._membership.register_wakeup_callback(cancellation.schedule_term_check):
@@ -255,8 +255,9 @@ class Cluster(BaseCluster):
     async def leave(self, timeout_s: float = LEAVE_TIMEOUT_S) -> None:
         """Leave the group, and wait until `on_stop` has returned. A second call does nothing.
 
-        If this process leads, its work gets this time to end first. If the work itself calls this, the process leaves
-        after the end of the work, so this does not wait.
+        If this process is the leader, its `leading` block or `run_while_leading` function first gets `timeout_s`
+        seconds to end. If that code itself calls `leave`, the call returns at once, and the process leaves when the
+        code has ended.
         """
         end, membership, worker = time.monotonic() + timeout_s, self._membership, id(asyncio.current_task())
         if not membership.has_ended:
@@ -277,9 +278,9 @@ class Cluster(BaseCluster):
         await self.leave()
 
     async def _wait_and_begin_leader_work(self, *, exits: bool) -> tuple[TermState, LeaderWork] | None:
-        """Wait until this process leads and register the current task as its work.
+        """Wait until this process is the leader, and record that the current task works in this term.
 
-        Return None if the process leaves the group instead.
+        Return the term and that record, or None if the process leaves the group instead.
         """
         membership = self._membership
         while not membership.is_leaving:

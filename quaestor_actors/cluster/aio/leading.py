@@ -12,7 +12,10 @@ class CancelOnTermEnd:
     """Cancels a task when a leader's term ends, as `asyncio.timeout` does at a deadline."""
 
     def __init__(self, lead: TermState) -> None:
-        """Bind the current task to a term. Call `schedule_term_check` after each change of the membership."""
+        """Remember the current asyncio task, and the leader term at whose end it is to be cancelled.
+
+        The caller must call `schedule_term_check` after each change of the membership.
+        """
         task = asyncio.current_task()
         assert task is not None  # noqa: S101 - asyncio runs coroutines in tasks alone
         self._task = task
@@ -23,7 +26,7 @@ class CancelOnTermEnd:
         self._has_stopped_watching = False
 
     def schedule_term_check(self) -> None:
-        """Schedule a check on the event loop of whether the term has ended. Any thread may call this."""
+        """Have the event loop cancel the task if the term has ended. Any thread may call this."""
         # The loop may have been closed meanwhile.
         with suppress(RuntimeError):
             self._loop.call_soon_threadsafe(self._cancel_if_term_over)

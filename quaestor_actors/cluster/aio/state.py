@@ -1,4 +1,4 @@
-"""A shared state, for programs with asyncio."""
+"""Provides the asyncio version of `State`, a dictionary that all members of a group share via etcd."""
 
 from __future__ import annotations
 

@@ -25,14 +25,13 @@ _MAX_AGENTS_IN_CYCLE_MESSAGE: Final = 8
 def check_dependencies(
     agents: Iterable[AgentSection], report: ConfigReport, *, hosts: tuple[str, ...] = ()
 ) -> dict[str, Dependencies]:
-    """Validate each agent's `dependsOn`, and return the dependencies by agent type.
+    """Validate each agent's `dependsOn`, and return the dependencies by agent name.
 
-    The types have their proper spelling. Impossible dependencies are reported.
+    Dependencies that can never be met are reported as errors. An agent may wait only for an agent on its own host, for
+    etcd, or for a floating one-off step. The built-in balancer starts with the cluster and waits for nothing.
 
-    An agent can only wait for agents of its own host, and for the etcd or a floating one-off step of any host.
-
-    Agent types compare case-insensitively, because no two types of a cluster differ by case alone. The built-in
-    balancer starts with the cluster itself, and does not wait.
+    Names in `dependsOn` may be in any case, because no two agents differ by case alone. The result spells them as the
+    agents' definitions do.
     """
     waiting = [agent for agent in agents if not agent.is_builtin_balancer]
     by_name: dict[str, AgentSection] = {}

@@ -27,9 +27,9 @@ class PortClaim:
 
 
 def list_port_claims(agents: Iterable[AgentSection], *, host_name: str | None = None) -> list[PortClaim]:
-    """Return a `PortClaim` for each port of the given agents, in file order.
+    """List the ports on which the given agents will listen, in file order, to check them for conflicts.
 
-    A given `host_name` replaces those of the agents.
+    If `host_name` is given, it is used instead of each agent's own `hostName`.
     """
     return [
         PortClaim(
@@ -89,7 +89,7 @@ def _may_run_on_same_host(one: PortClaim, other: PortClaim) -> bool:
 def may_be_same_interface(one: str, other: str) -> bool:
     """Return whether two host names or addresses of this machine may mean the same network interface.
 
-    Only two different addresses cannot.
+    The result is False only for two different IP addresses of which neither is a wildcard such as 0.0.0.0.
     """
     try:
         first, second = (

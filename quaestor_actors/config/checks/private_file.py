@@ -18,17 +18,18 @@ class ToleratedFileFailure(Enum):
     """Which failures to read a secret file still allow the rest of the cluster to start."""
 
     ALWAYS = auto()
-    """No failure is tolerated, so the cluster does not start without the file.
+    """The file is always required: the cluster does not start if it cannot be read.
 
-    Otherwise a part of the cluster would be open, or closed to everybody.
+    Without the file, a part of the cluster would be unprotected, or would refuse every client.
     """
     MAY_NOT_ANSWER = auto()
     MAY_BE_MISSING = auto()
     """The cluster may start although the file is missing or its file system does not respond."""
     MAY_BE_UNREACHABLE = auto()
-    """The cluster may start although the file is missing, unresponsive, inaccessible or irregular.
+    """The cluster may start even if the file is missing or cannot be reached.
 
-    It may be in a closed directory, or not be a regular file, as before a volume is mounted.
+    This includes a file system that does not respond, a directory without access permission, and a path that is not a
+    regular file, as before a volume is mounted.
     """
 
 

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 ASSUME_HEALTHY_VARIABLE = "QUAESTOR_ASSUME_PROCESS_ALWAYS_HEALTHY"
 """The environment variable that turns health checks off if it is `true`.
 
-It applies to all agents, or to the one agent that has it.
+In the launcher's environment it affects all agents. In an agent's `environmentVariables` it affects only that agent.
 """
 
 _BOOLEAN_VALUES: Final = {**BOOLEAN_WORDS, "1": True, "0": False, "": False}

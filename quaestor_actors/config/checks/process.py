@@ -123,7 +123,7 @@ def _find_linux_executable(
 
 
 def _build_missing_executable(candidates: list[str], name: str, search_path: str) -> MemberExecutable | None:
-    """Return a `MemberExecutable` for a missing executable, with the paths at which it may appear.
+    """Describe a program that is not installed yet, by the paths at which to search for it later.
 
     Return None if there are no such paths.
     """
@@ -292,9 +292,9 @@ def check_rlimits(agent: AgentSection, report: ConfigReport) -> None:
 
 
 def locate_cgroup_limit_keys(agent: AgentSection, report: ConfigReport) -> tuple[tuple[str, str], ...]:
-    """Return an agent's limit keys that need a cgroup, each with its position in the file.
+    """Return the memory and CPU limit keys that an agent sets, each with its position in the file.
 
-    Only the launcher knows whether it has a cgroup.
+    These limits need a cgroup. They are not checked here, because only the launcher knows whether it has one.
     """
     keys = (each.config_key for each in CgroupController if each.config_key in agent.section.entries)
     return tuple((key, report.format_place(agent.section.locate_key(key))) for key in keys)

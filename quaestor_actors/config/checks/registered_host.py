@@ -20,8 +20,8 @@ if TYPE_CHECKING:
 def choose_registered_host(agent: AgentSection, own_host: str | None) -> str:
     """Return the host name under which an agent's members appear in the registry.
 
-    A registered agent without `hostName` is at this machine's name in the list of etcd's hosts. So that list is all
-    that the machines need, and the file can be the same on all of them.
+    An agent without `hostName` gets the name that this machine has in etcd's `hosts` list. Thus that list is all
+    that has to name the machines, and all of them can use the same configuration file.
 
     Args:
         agent: the agent as the file gives it.

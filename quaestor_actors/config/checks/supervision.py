@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from quaestor_actors.core.keys.cluster import ClusterKeys
 
 _SHORTEST_JITTER_SAMPLE: Final = 0.0
-"""The value of the random jitter at which the backoff delay is shortest."""
+"""The random number, from 0 to 1, that makes `Backoff.delay_s` return its shortest delay."""
 
 
 def check_restart_keys(agent: AgentSection, report: ConfigReport) -> None:
@@ -56,9 +56,10 @@ def _check_never_run_twice_conflicts(agent: AgentSection, report: ConfigReport) 
 
 
 def _check_permanent_agent_keys(section: ConfigSection[AgentKeys], report: ConfigReport) -> None:
-    """Report `significant` and `autoShutdown` on an agent whose members are always restarted.
+    """Report an error if an agent with `restart: permanent` sets `significant` or `autoShutdown`.
 
-    These keys wait for members to end for good, which permanent ones never do. OTP refuses the same.
+    Both keys take effect when members finish for good, but permanent members are always restarted. Erlang's OTP rejects
+    this combination, too.
     """
     message = "members with restart permanent never end for good; set restart to transient or temporary"
     if section.keys.significant:

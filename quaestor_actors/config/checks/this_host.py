@@ -21,7 +21,7 @@ class HostIdentificationError(Exception):
     """
 
     def __init__(self, text: str, *, may_be_temporary: bool = False) -> None:
-        """Store the message, and whether the cause may only be that the network is not up yet."""
+        """Store the message, and whether the error may be temporary, as when the network is not up yet."""
         super().__init__(text)
         self.may_be_temporary = may_be_temporary
 
@@ -29,7 +29,7 @@ class HostIdentificationError(Exception):
 def list_local_addresses() -> tuple[str, ...]:
     """Return the IP addresses of this machine's interfaces, except IPv6 link-local ones.
 
-    Those would need a zone.
+    A link-local address is usable only with an interface suffix, such as `%eth0`.
     """
     found = (address.address for addresses in psutil.net_if_addrs().values() for address in addresses)
     return tuple(sorted(address for address in found if _is_ip_address(address) and "%" not in address))

@@ -1,1 +1,1 @@
-"""The keys of the configuration: their types and defaults, and the messages about wrong ones."""
+"""Reads and validates the keys of the configuration, and builds the error messages for wrong ones."""

@@ -79,7 +79,11 @@ def _find_conflicting_default_keys(own: Mapping[str, KeyEntry], defaults: Mappin
 
 
 def _merge_with_default(key: str, default: KeyEntry, own: KeyEntry) -> KeyEntry:
-    """Return an agent's entry for a key, merged with the default if the key's values can be combined."""
+    """Combine an agent's own value for a key with the value from `agentDefaults`.
+
+    Only `environmentVariables`, `rlimits` and `envFile` are merged. For any other key, the agent's value replaces the
+    default.
+    """
     first, node = default.value_node, own.value_node
     if key in _KEYS_MERGED_BY_NAME and isinstance(node, yaml.MappingNode):
         fold = str if key == "environmentVariables" else str.lower

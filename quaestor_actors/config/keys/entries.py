@@ -1,4 +1,4 @@
-"""One key of a YAML mapping, with its value and the places of both in the file."""
+"""Defines `KeyEntry`, which holds a YAML key's value and its file position for error messages."""
 
 from __future__ import annotations
 

@@ -14,11 +14,10 @@ SpecT = TypeVar("SpecT")
 def build_spec(
     spec_class: Callable[FieldsP, SpecT], keys: SectionKeys, /, *args: FieldsP.args, **computed: FieldsP.kwargs
 ) -> SpecT:
-    """Build a specification from the values of configuration keys and from the `computed` fields.
+    """Create an instance of `spec_class`, such as `AgentSpec`, from parsed configuration values.
 
-    Each field that is not computed gets the value of its key, if it has one.
-
-    A key whose value has keys of its own is not copied.
+    Each field takes its value from `computed` if it is given there, or else from the configuration key that is declared
+    for the field. Keys that hold a nested section are not copied.
     """
     copied = {
         name: _to_field_value(key, getattr(keys, key.attribute))

@@ -191,9 +191,10 @@ def _build_any_case_pattern(*words: str) -> str:
 
 
 def _build_other_case_pattern(word: str) -> str:
-    """Return a regular expression that matches `word` in any case except exactly as it is given.
+    """Return a regular expression that matches `word` in every mix of cases but the given one.
 
-    For the given spelling, editors would report each error twice.
+    The schema already lists the given spelling as a property. If the pattern matched it too, editors would report each
+    error twice.
     """
     return f"^(?!{word}$){_build_any_case_pattern(word)[1:]}"
 
@@ -239,4 +240,4 @@ _SCHEMAS_BY_TYPE: Final[Mapping[object, JsonObject]] = {
         "additionalProperties": False,
     },
 }
-"""The JSON schema of each value type that is plain, or cannot be derived from the type's parts."""
+"""The ready-made JSON schemas of the value types for which no schema is derived automatically."""

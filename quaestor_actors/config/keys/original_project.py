@@ -24,9 +24,9 @@ _IGNORED_KEY_WARNINGS: Final = {
     "logging": "has no effect; use clusterConfig.logLevel",
     "bootstrapcluster": "has no effect; remove it",
 }
-"""The warning for each ignored legacy key at the top level of a file.
+"""The warning text for each obsolete top-level key that the loader ignores.
 
-Only .NET or the original project's first release reads these keys.
+These keys had a meaning only to .NET itself, or to the first release of the .NET Quaestor.
 """
 
 _WINDOWS_BALANCER_EXE_PATTERN: Final = re.compile(r"(?:.*[\\/])?quaestor(?:-loadbalancer)?\.exe", re.IGNORECASE)
@@ -100,9 +100,10 @@ def _translate_legacy_agents(node: yaml.Node, recycling_hours: NodePairs, path: 
 def _translate_legacy_agent(
     node: yaml.Node, name: str, recycling_hours: NodePairs, path: str, report: ConfigReport
 ) -> yaml.Node:
-    """Return an agent's YAML node with its legacy keys translated.
+    """Return an agent's YAML node with the keys of the .NET Quaestor translated to this project's.
 
-    `recycling_hours` is the original project's key with one recycling interval for all agents.
+    `recycling_hours` holds the old cluster-wide key `memberRecyclingIntervalHours`, which is copied to each agent that
+    sets no interval of its own.
     """
     if not isinstance(node, yaml.MappingNode):
         return node

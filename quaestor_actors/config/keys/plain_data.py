@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 def read_json_value(node: yaml.Node, path: str, report: ConfigReport) -> Json:
     """Convert a YAML node to JSON data, and report duplicate keys and values that JSON cannot hold.
 
-    Sequences become real lists.
+    YAML sequences become Python lists, not tuples as elsewhere in the loader.
     """
     if isinstance(node, yaml.SequenceNode):
         return [read_json_value(item, f"{path}[{at}]", report) for at, item in enumerate(node.value)]

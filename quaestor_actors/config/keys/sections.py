@@ -147,9 +147,10 @@ def read_section(
 
 
 def _should_keep_as_text(key: str, node: yaml.Node) -> bool:
-    """Return whether a key's value stays text, instead of being parsed as a number or boolean.
+    """Return whether a key's YAML value is passed to validation as a string, not as a parsed number.
 
-    Only a `umask` without a leading zero is parsed: 18 may be 022 that a program has converted.
+    This holds for every value except a `umask` without a leading zero. That one is passed as a number, because `18` may
+    be the octal `022` that another program has converted to decimal.
     """
     return key != "umask" or (isinstance(node, yaml.ScalarNode) and node.value.startswith("0"))
 
@@ -183,9 +184,9 @@ def _report_duplicate_names(entries: dict[str, KeyEntry], report: ConfigReport) 
 
 
 def _iter_names_in_entry(entry: KeyEntry, report: ConfigReport) -> Iterator[tuple[PlaceInFile, str]]:
-    """Yield the names in an entry's value, which are the keys of a mapping or the items of a list.
+    """Yield the keys of a YAML mapping or the items of a YAML list, each with its position in the file.
 
-    Names that are not text are skipped, and reported if they are keys.
+    Keys and items that are not scalars are skipped. Such a key is also reported as an error.
     """
     if isinstance(entry.value_node, yaml.MappingNode):
         for node, _ in entry.value_node.value:

@@ -36,9 +36,9 @@ _IDENTIFIER_KEYS: Final = frozenset({"name", "agentType", "serviceNames"})
 _SHELL_TOKEN_PATTERN: Final = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\.|[^ \t\r\n'"\\]""", re.DOTALL)
 _SHELL_WORD_PATTERN: Final = re.compile(rf"(?:{_SHELL_TOKEN_PATTERN.pattern})+", re.DOTALL)
 _NEEDLESS_BACKSLASH_PATTERN: Final = re.compile(r"""\\[^\s\\"'$`!#&()*;<>?\[\]{}|~^]""")
-"""The pattern of a backslash before an ordinary character, which shell-style splitting drops.
+"""The pattern of a backslash before an ordinary character in a command line.
 
-No shell needs it there, so the user probably wants it in the value.
+Splitting the command into words removes such a backslash. It escapes nothing, so the user probably meant to keep it.
 """
 
 _TYPOGRAPHIC_DOUBLE_QUOTES: Final = "\u201c\u201d\u201e\u00ab\u00bb"

@@ -35,9 +35,9 @@ _PYDANTIC_MODELS_BY_SECTION: Final = {kind: _build_pydantic_model(kind) for kind
 
 
 def validate_keys(kind: type[KeysT], values: Mapping[str, object]) -> KeysT:
-    """Validate a section's values with pydantic, and return them as an instance of `kind`.
+    """Validate a configuration section with pydantic, and return it as an instance of the class `kind`.
 
-    The names in `values` are spelled as in the files.
+    `values` has the keys in their YAML spelling, such as `processCount`.
 
     Raises:
         pydantic.ValidationError: values break the rules of their types.

@@ -38,7 +38,10 @@ _COMMAND_KEYS: Final = frozenset({"commandlinearguments", "probecommand", "progr
 _QUOTING_PATTERN: Final = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\.|(?P<open>['"]).*|.""", re.DOTALL)
 
 _ACTOR_SETTINGS_PATH_PATTERN: Final = re.compile(r"clusterConfig\.actors\..+\.settings", re.IGNORECASE)
-"""The pattern of the key path of an actor's `settings`, in which no variables are expanded."""
+"""The pattern that matches the path `clusterConfig.actors.NAME.settings` in a configuration.
+
+`{env:NAME}` is not expanded below that path.
+"""
 
 _CLUSTER_SECRET_VARIABLES: Final = frozenset({COOKIE_VARIABLE, STORE_PASSWORD_VARIABLE})
 
@@ -152,7 +155,8 @@ def _resolve_variable(
 def _quote_for_command_line(value: str, *, before: str) -> str:
     """Quote a variable's value so that it stays within one word of a command line.
 
-    The value does not end a quote that is open at that point, either.
+    If the text in `before` has opened a quote, the result closes that quote before the value and opens it again
+    afterwards.
     """
     quote = next((found["open"] for found in _QUOTING_PATTERN.finditer(before) if found["open"]), "")
     if not value or (quoted := shlex.quote(value)) == value:

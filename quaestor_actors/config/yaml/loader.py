@@ -86,9 +86,10 @@ class LimitedYamlLoader(yaml.SafeLoader):
             super().scan_to_next_token()
 
     def _count_skippable_blanks(self) -> int:
-        """Return how many tabs and spaces at the current position can be skipped, as they do not indent.
+        """Return how many tabs and spaces the scanner may skip at its position, or 0 if they are indentation.
 
-        They do not indent within a line, in brackets, or on a line without a token.
+        Blanks are not indentation in the middle of a line, inside brackets, or on a line that is empty or holds only a
+        comment.
         """
         if self.flow_level or not self.allow_simple_key:
             return 1

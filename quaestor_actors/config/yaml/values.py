@@ -76,9 +76,9 @@ def parse_number(text: str) -> str | int | float:
 
 
 def parse_boolean(text: str) -> str | bool:
-    """Parse a text as a boolean of YAML 1.1 or 1.2, or return the text unchanged if it is not one.
+    """Parse the value of a boolean key, such as `true`, `no` or `on`, in any case.
 
-    It is for values where a boolean is expected.
+    All boolean words of YAML 1.1 and 1.2 are accepted. Any other text is returned unchanged.
     """
     return BOOLEAN_WORDS.get(text.strip().lower(), text)
 

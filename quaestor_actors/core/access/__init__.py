@@ -1,1 +1,1 @@
-"""The rights of API tokens, and the part of each answer that a limited token may see."""
+"""Decides what each API token may do, and hides other agents from a token limited to some agents."""

@@ -29,7 +29,8 @@ TOKEN_LINE_FORMAT = "NAME read|operate TOKEN [AGENT...]"  # noqa: S105 - no secr
 _AGENT_NAME_PATTERN = re.compile(r"(?!(?:not?|never|except|but|without)$)\w[^/#*,;!()\"']{0,59}", re.IGNORECASE)
 """The pattern of an agent's name in the tokens file.
 
-Other words are meant as a comment, pattern or exception, and would grant too much.
+It rejects wildcards, punctuation and words such as `except`. The user means those as a pattern, a comment or an
+exclusion, so reading them as a list of allowed agents would grant too much.
 """
 
 

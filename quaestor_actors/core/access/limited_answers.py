@@ -1,8 +1,10 @@
 """Filters the HTTP API's responses for a token that is limited to some agents.
 
-Whatever no rule allows is left out: a document of another schema, a field about the cluster, an entry of another agent.
-An entry of the token's own agents stays, but a text in it ends where it names another agent. What follows such a name
-is about that agent, and may be its output.
+Everything that is not explicitly allowed is removed: responses of unknown schemas, fields about the whole cluster, and
+data about other agents.
+
+Data about the token's own agents is kept. But a string in it is cut off where it names another agent, because the rest
+of the string is about that agent and may quote its output.
 """
 
 from __future__ import annotations
@@ -27,15 +29,15 @@ _UNFILTERED_FIELDS: Final = frozenset(
     | {"state", "phase", "kind", "before", "after", "goal", "progress", "outcome", "standing", "severity"}
     | {"schemaVersion", "schedule", "time_zone", "output", "output_path", "text"}
 )
-"""The fields that are never redacted in an entry about an agent that the token may see.
+"""The JSON fields that stay unchanged in data about an agent that the token may see.
 
-They hold its names, fixed words, and the output of its members.
+They hold only names, fixed words such as states, and the output of that agent's own members.
 """
 _TIMESTAMP_PATTERN: Final = re.compile(r"\d{4}-\d\d-\d\dT[\d:.+Z-]+")
 _BEFORE_PORT_OWNER_PATTERN: Final = "(?<= is taken by )"
-"""The pattern of the position in a "port is taken by" message where the port's owner is named.
+"""The pattern that matches just after "is taken by" in a message about an occupied port.
 
-That process may be a member of another agent.
+The message is cut off there, because the process that it names next may belong to another agent.
 """
 _ACTOR_NAME_PATTERN: Final = re.compile(r"(?:agents?|actor)/(.+)")
 """The pattern of an actor name such as `agent/Worker`, which captures the name after the slash.
@@ -60,9 +62,10 @@ class TokenResponseFilter:
     """Removes from one API response or stream everything that a token limited to some agents may not see."""
 
     def __init__(self, agents: Iterable[str], names: Callable[[], frozenset[str]]) -> None:
-        """Set up the filter with the token's agents, and a function that lists the names of all agents.
+        """Set up the filter for a token that may see only `agents`.
 
-        The function is needed only to filter texts.
+        The function `names` returns the names of all agents in the cluster. It is called only when a string must be
+        searched for the names of other agents.
         """
         self._allowed_agents = frozenset(each.lower() for each in agents)
         self._list_agent_names = names
@@ -223,9 +226,10 @@ class TokenResponseFilter:
         }
 
     def _filter_locations(self, locations: object) -> JsonDocument:
-        """Return the locations of the token's agents, and None for those that have since been removed.
+        """Filter an update of the locations, keeping only those of the token's agents.
 
-        A removed location no longer names its member, so the sent ones are remembered.
+        A removed location is sent as None, which does not show its agent. So the filter remembers the locations that it
+        has sent to this client, and passes on only their removals.
         """
         table = _as_object(locations)
         own = {
@@ -299,9 +303,10 @@ FILTERED_SCHEMAS: Final = frozenset(TokenResponseFilter.FILTERS_BY_SCHEMA)
 
 
 def _pick_fields(document: object, *kept_fields: str, **rules: FilterRule) -> JsonDocument:
-    """Return a document with `kept_fields` unchanged, `rules` applied, and all other fields emptied.
+    """Return a copy of a JSON object in which all fields that the token may not see are emptied.
 
-    Numbers are kept in every field.
+    The `kept_fields` stay unchanged, and a field in `rules` is passed through its filter function. Numbers are always
+    kept.
     """
 
     def filter_field(name: str, value: object) -> object:
@@ -355,9 +360,8 @@ def _get_text_field(entry: object, field: str) -> str:
 def _compile_agent_names_pattern(names: frozenset[str]) -> re.Pattern[str]:
     """Compile a regular expression that finds agent names as whole words.
 
-    The longest name wins, so `Web` is not found in `Web-Admin`.
-
-    The cluster may have the name of an agent.
+    The longest name wins, so `Web` is not found in `Web-Admin`. A name directly after `cluster '` is skipped, because
+    the cluster may have the same name as an agent.
     """
     words = (rf"{re.escape(name)}(?![^\W_])" for name in sorted(names, key=len, reverse=True))
     return re.compile("|".join([_BEFORE_PORT_OWNER_PATTERN, *words]).join((r"(?<![^\W_])(?<!cluster ')(?:", ")")))

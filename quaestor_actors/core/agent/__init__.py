@@ -1,1 +1,1 @@
-"""The supervision logic for the members of one agent, and the settings that each is started with."""
+"""Decides when the members of one agent start, restart and are replaced, and with which settings."""

@@ -1,8 +1,9 @@
-"""Decides which running processes a new supervisor adopts as its members, and which it ends as duplicates.
+"""Decides which running processes a restarted supervisor adopts as members, and which are duplicates.
 
-It adopts the processes in its predecessor's state file. That file may be late, torn or lost. So every member also has
-an environment tag, by which the supervisor finds the missing ones. No member is ever started twice because of a damaged
-file.
+The supervisor adopts the processes that the previous supervisor recorded in the state file. That file may be outdated,
+half written or lost, so the supervisor also searches for processes with the agent's environment tag.
+
+Thus a damaged state file never causes a member to be started twice.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ class TaggedMemberProcess:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AdoptionPlan:
-    """The agent's state from which a new supervisor resumes, and the duplicate processes to kill."""
+    """What a restarted supervisor takes over: the agent's state, and the duplicate processes to kill."""
 
     agent_state: AgentState
     duplicate_processes: tuple[TaggedMemberProcess, ...]
@@ -106,9 +107,9 @@ def plan_adoption(
 def _adopt_successor_processes(
     recorded_group: AgentState, found_processes: Iterable[TaggedMemberProcess]
 ) -> tuple[AgentState, list[TaggedMemberProcess]]:
-    """Match found processes to the members' recorded successors.
+    """Assign running processes to the successors that the state file lists, by member and incarnation.
 
-    Return the agent's state with those processes, and the found processes that did not match.
+    Return the updated state of the agent, and the processes that are not successors.
     """
     # A health check that was tried on a process begins anew.
     successors = {name: second for name, second in recorded_group.successors.items() if not second.has_foreign_process}
@@ -124,10 +125,10 @@ def _adopt_successor_processes(
 
 
 def _is_child_of_member(recorded_group: AgentState, found_process: TaggedMemberProcess) -> bool:
-    """Return whether a found process is a child of a member, rather than the member's own process.
+    """Return whether a tagged process is only a child of a member, and not the member's own process.
 
-    Such a process inherits the member's environment, and may outlive the member in a session of its own. The state file
-    shows this: it has the member's own process of this incarnation, or a later one.
+    A child inherits the member's environment tag, and may outlive the member. A process counts as a child if the state
+    file already records the member's own process with the same or a later incarnation.
     """
     member = recorded_group.members.get(found_process.member_id)
     if member is None:

@@ -1,7 +1,7 @@
-"""Remembers the specification that each running member was started with, to health-check it by that.
+"""Remembers the settings that each running member was started with, for its health checks.
 
-A process that was started for another host name, certificate, service or health check knows nothing of the new ones. A
-health check by the new specification would take a healthy member for a failed one.
+After a configuration change, an old process still uses its old host name, certificate, services and kind of health
+check. Checking it with the new settings would make a healthy member appear to have failed.
 """
 
 from __future__ import annotations
@@ -14,18 +14,18 @@ from quaestor_actors.core.member.state import SupervisedMember, strip_successor_
 from quaestor_actors.core.spec import AgentSpec
 
 StartSpecsByMember = Mapping[str, tuple[int, AgentSpec]]
-"""The incarnation of each member's process and the specification that it runs with, by member.
+"""A mapping from a member's name to its process's incarnation and the agent settings that it runs with.
 
-That is the last specification with the process's `LaunchSpec`.
+These are the newest settings that would have started the process in the same way (same `LaunchSpec`).
 """
 
 
 def record_specs_of_running_members(
     earlier: StartSpecsByMember, members: Mapping[str, SupervisedMember], before: AgentSpec
 ) -> StartSpecsByMember:
-    """Return the specification that each running member was started with.
+    """Return the agent settings that each running member's process was started with.
 
-    Call this before the agent switches to a new specification.
+    Call this just before a configuration change replaces the agent's settings.
 
     Args:
         earlier: the result of the last call.
@@ -47,9 +47,9 @@ def record_specs_of_running_members(
 def select_spec_for_health_check(
     member: SupervisedMember, spec: AgentSpec, configured_members: Mapping[str, str], earlier: StartSpecsByMember
 ) -> AgentSpec:
-    """Return the specification to use for a member's health check and registration.
+    """Return the agent settings with which to health-check and register a member.
 
-    It is an earlier one if the member's process was started before a change.
+    A process that was started before a configuration change keeps the settings that it was started with.
 
     Args:
         member: the member.

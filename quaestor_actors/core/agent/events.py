@@ -82,9 +82,9 @@ def _build_member_comparison_key(member: SupervisedMember) -> tuple[MemberState,
 def _build_successor_event(
     before: SupervisedMember | None, after: SupervisedMember, member: SupervisedMember, at: float
 ) -> Event:
-    """Build the event for a state change of a member's successor, or of its outgoing process.
+    """Build the log event for a member's second process: its successor, or the old process that stops.
 
-    The states have other names than those of the member, such as `successor serving`.
+    The state in the event has the process's role as a prefix, as in `successor serving`.
     """
     role = "successor" if after.incarnation >= member.incarnation else "former"
     if after.has_foreign_process or after.process == member.process:

@@ -1,8 +1,10 @@
-"""Decides whether a process of a new version fails clearly more calls than the old version.
+"""Detects that a newly deployed process fails clearly more calls than the old version does.
 
-While a change is on trial, the supervisor polls the call counts of the balancers. Each new process is
-compared with the old ones over the same polls, so a failure of both versions counts against neither. The first sign
-against a process makes it *suspect*, and the agent waits meanwhile. The change fails if the process keeps failing.
+During the trial of a configuration change, the supervisor polls the balancers for their call counts. It compares each
+new process with the old ones over the same period, so errors that hit both versions do not count.
+
+A new process whose error rate looks higher becomes *suspect*, and the rollout waits. If the process keeps failing, the
+change fails.
 """
 
 from __future__ import annotations
@@ -39,53 +41,54 @@ MAX_CALL_REPORT_DELAY_S = 1.0
 """The longest time from the end of a call until a balancer learns of it."""
 
 SUSPICION_EVIDENCE_THRESHOLD = 4.0
-"""The statistical evidence of a higher error rate at which a new process becomes suspect.
+"""How statistically significant a new process's higher error rate must be to make the rollout wait.
 
-Chance gives this much about once in 400 comparisons.
+Pure chance reaches this value in about one of 400 comparisons.
 """
 
 SUSPECT_WITHOUT_CALLS_TIMEOUT_S = FIRST_EJECTION_DURATION_S + 2 * MAX_CALL_REPORT_DELAY_S
-"""The seconds after which a suspect new process that gets no calls is judged by its earlier calls.
+"""The seconds to wait for further calls to a new process with a suspiciously high error rate.
 
-It may be ejected, and by then even its probation should have brought a call.
+If none arrive, the process is judged by the calls that it has had. The time is long enough for an ejected process to
+get a call on probation.
 """
 
 MAX_WAIT_ON_SUSPECT_PROCESS_S = 10.0
-"""The seconds after which a rollout continues although a new process's error rate is still suspect."""
+"""The most seconds that a rollout waits to learn whether a new process really fails too many calls."""
 
 WAIT_FOR_FIRST_CALLS_S = 5.0
 MIN_CALLS_TO_JUDGE_NEW_PROCESS = 20
-"""The number of calls to a new process after which the rollout stops waiting for its first calls.
+"""The number of calls that a new process must have had for its error rate to be judged.
 
-That wait lasts for `WAIT_FOR_FIRST_CALLS_S` at most.
-
-The agent waits if the calls of the settling time say nothing: on a shared port, and after a supervisor and its polls
-were lost.
+The rollout waits up to `WAIT_FOR_FIRST_CALLS_S` for them if the call counts from the settle time are useless. That
+happens if the old and the new process shared a port, or if a restart of the supervisor lost the counts.
 """
 
 MAX_WAIT_FOR_MORE_CALLS_S = 15.0
-"""The longest time that a rollout waits for a new process to get enough calls to be judged.
+"""The most seconds that a rollout waits for a new process to get enough calls to judge its error rate.
 
-A slow start gives it few calls, and so does a client that waits for its answers. The agent waits if some of them have
-failed, or if it has hardly any while the old version has many.
+A process may get few calls because its share still grows slowly, or because clients wait for its answers. The rollout
+waits only if some of these calls have failed, or if the process gets hardly any while the old version gets many.
 """
 
 CALL_COUNT_DECAY_THRESHOLD = 1_000
-"""The number of calls beyond which a new process's older call counts are scaled down.
+"""The number of past calls that count towards a new process's error rate.
 
-Thus a canary's good hours do not hide its failures.
+Larger counts are scaled down to this number, so that hours of successful calls do not hide that a canary has begun to
+fail.
 """
 
 MIN_RECENT_OLD_VERSION_CALLS = 20
-"""The minimum number of recent calls from which the old version's current error rate is computed.
+"""The minimum number of calls from which the old version's current error rate is computed.
 
-Otherwise the recent calls are those of the last `MAX_CALL_REPORT_DELAY_S`.
+Normally the calls of the last `MAX_CALL_REPORT_DELAY_S` are used. If those are fewer than this number, older calls are
+included.
 """
 
 MAX_MONITORED_NEW_PROCESSES = 32
-"""The maximum number of new processes whose error rates are monitored.
+"""The maximum number of an agent's new processes whose error rates are monitored during a change.
 
-They are the ones that most recently began to serve.
+If there are more, the ones that began to serve most recently are monitored.
 """
 
 _NO_CALLS = CallCounts()
@@ -99,13 +102,13 @@ class LocationVersion(Enum):
     BOTH = auto()
     """An old and a new process share the port, so the location's calls say nothing about either."""
     NEW_SOON = auto()
-    """An old and a new process share the port, but the old one has been replaced and is stopping."""
+    """The new process has replaced the old one, which still shares its port while it stops."""
 
 
 class MonitoredLocation(NamedTuple):
     """A location whose error rate is monitored during a change, with the member that serves it.
 
-    If two processes share a port, the new one stands for both.
+    If an old and a new process share the location's port, the fields describe the new process.
     """
 
     service_address: ServiceAddress
@@ -120,9 +123,9 @@ class CallCountSnapshot:
 
     monitored_locations: tuple[MonitoredLocation, ...]
     call_counts: tuple[LocationCallCounts, ...]
-    """The call counts that each balancer has reported for each location.
+    """The numbers of finished and failed calls that each balancer has reported for each location.
 
-    They include those of members that a new agent replaces, which belong to the old version.
+    If this agent replaces another agent, that agent's locations are included, and count as the old version.
     """
 
 
@@ -138,7 +141,7 @@ class _ErrorRateComparison:
     Earlier reports may be about the previous process on the port.
     """
     was_already_ejected: bool = False
-    """Whether the location was already ejected before the new process had its port to itself."""
+    """Whether the location's ejection is inherited from the old process, not caused by the new one."""
     is_ejected: bool = False
     suspected_since: float | None = None
     calls_since_suspected: CallCounts = _NO_CALLS
@@ -153,9 +156,9 @@ class CallMonitorState:
     """The state of the comparison of old and new error rates during one configuration change."""
 
     final_old_version_calls: Mapping[str, CallCounts] = field(default_factory=lambda: MappingProxyType({}))
-    """The last call counts of each service's old version, set once no old member is left.
+    """The old version's last call counts by service, kept for comparison after all old members have stopped.
 
-    Every service that the old version has offered has an entry.
+    Every service of the old version has an entry, which is zero while old members still serve.
     """
     recent_old_version_calls: Mapping[str, tuple[tuple[float, CallCounts], ...]] = field(
         default_factory=lambda: MappingProxyType({})
@@ -168,13 +171,16 @@ class CallMonitorState:
     )
     """The comparison of each new process's error rate with the old version's, by location and incarnation."""
     has_lost_earlier_polls: bool = False
-    """Whether a supervisor's restart has lost the earlier call counts, and none have been polled since."""
+    """Whether the supervisor has just restarted, and so has lost the call counts of the trial so far.
+
+    The next poll of the balancers resets this flag.
+    """
     first_calls_deadline: float = 0.0
     too_few_calls_since: float | None = None
     has_too_few_calls: bool = False
     """Whether a new process has had too few calls so far for its error rate to be judged."""
     is_first_calls_wait_over: bool = False
-    """Whether the wait for the first calls is over, because a new process had enough or time ran out."""
+    """Whether the rollout no longer waits for calls to a new process: enough came, or time ran out."""
 
 
 class _LocationSample(NamedTuple):
@@ -354,9 +360,10 @@ def _update_old_version_calls(
     departed_calls: list[CallCounts],
     now: float,
 ) -> tuple[CallMonitorState, _OldVersionSample]:
-    """Update the old version's call counts for a service from one poll.
+    """Add one poll's calls to the baseline with which a service's new processes are compared.
 
-    The counts are those of the service's old members, and of the members that have left it.
+    The baseline counts the calls to the service's old members. Once all of them have stopped, it uses their last known
+    counts.
     """
     calls, latest = _sum_calls(each.calls for each in members), monitor.recent_old_version_calls.get(service, ())
     ejections = [each.calls_causing_ejection for each in members if each.calls_causing_ejection is not None]

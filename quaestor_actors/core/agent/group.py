@@ -6,7 +6,7 @@
                  +--> gave_up      too many restarts, or the failure of a member that the others need
                  +--> done         its members have done their work (auto shutdown)
 
-`core.member.lifecycle` decides about each member alone. This machine decides what that means for the other members.
+`core.member.lifecycle` handles each single member. This module decides how one member's exit affects the others.
 """
 
 from __future__ import annotations
@@ -104,11 +104,10 @@ def apply_agent_events(
     *,
     free_starts: int | None = None,
 ) -> AgentStateAndEffects:
-    """Apply simultaneous events to an agent's state, and return the new state and the effects to run.
+    """Apply a batch of events to an agent's state, and return the new state and the effects, in order.
 
-    The effects are in order.
-
-    With `free_starts`, no more members start now, apart from those that replace a failed process.
+    `free_starts`, if given, is the most members that may start now. Members that restart after a failure start
+    regardless of it.
     """
     decision = _AgentStateTransition(group, now, rules, draw, free_starts)
     for event in events:
@@ -337,7 +336,11 @@ class _AgentStateTransition:
         self._retry_changed_members(has_new=has_new)
 
     def _cut_over_to_free_ports_or_data(self, names: AbstractSet[str]) -> None:
-        """Switch members to their proven successors now, to free the ports or data of the old processes."""
+        """Replace the named members by their healthy successors now, ahead of the normal order.
+
+        Another member needs the port or the data of their old processes. Nothing happens unless the new configuration
+        has proven to work.
+        """
         change = self._state.trial
         for name in filter(self._is_successor_for_change, sorted(names) if change.is_proven else ()):
             successor, member = self._successors.get(name), self._members.get(name)
@@ -381,7 +384,7 @@ class _AgentStateTransition:
         )
 
     def _retry_changed_members(self, *, has_new: bool) -> None:
-        """Restart the failed members and finished tasks whose launch settings have changed."""
+        """Start members again that had failed or completed, if their launch settings have since changed."""
         configured = {} if self._rules.is_one_off else self._state.configured_fingerprints
         changed = [n for n, m in self._members.items() if n in configured and m.process is None and m.fingerprint]
         changed = [name for name in changed if self._members[name].fingerprint != configured[name]]
@@ -518,9 +521,10 @@ class _AgentStateTransition:
                 assert_never(notice)
 
     def _handle_failure_on_trial(self, notice: AgentNotice) -> None:
-        """Handle a member's failure with a configuration on trial, without restarting unchanged members.
+        """Handle the failure of a member that runs a new configuration during its trial.
 
-        Those have the last good specification.
+        The restart strategy applies only to members that also run the new configuration. The others still run the last
+        good one, and are not restarted.
         """
         if isinstance(notice, MemberRestartDue) and notice.member_id not in self._state.held_members:
             tried = (
@@ -588,10 +592,10 @@ class _AgentStateTransition:
                 )
 
     def _unblock_joint_restart(self) -> None:
-        """Let the members of a joint restart start, once none of them is still stopping or backing off.
+        """Allow members that restart together (as in `one_for_all`) to start, once all have finished stopping.
 
-        Some of them may be up without having been asked to end: their supervisor died before it had written down that
-        they restart, and its successor found them so.
+        Members that still run do not block the others. They occur when the previous supervisor died before it had
+        recorded their restart, so that they were never told to stop.
         """
         busy = {MemberState.DRAINING, MemberState.STOPPING, MemberState.BACKING_OFF}
         held = [self._members[name] for name in self._state.held_members if name in self._members]
@@ -668,9 +672,10 @@ class _AgentStateTransition:
             self._effects.append(WatchIdle(member_id=name, incarnation=self._members[name].incarnation))
 
     def _choose_target_fingerprints(self) -> Mapping[str, str]:
-        """Return the fingerprint of the launch settings that each member should have now.
+        """Return the hash of the launch settings that each member should run with at this moment.
 
-        Members that have no process are started with theirs.
+        A member whose process has another hash is outdated. During a trial, this also starts the members that have no
+        process with their new settings.
         """
         change = self._state.trial
         if self._rules.is_one_off:
@@ -703,14 +708,14 @@ class _AgentStateTransition:
         return self._keep_current_fingerprints(self._state.configured_fingerprints, blocked)
 
     def _keep_current_fingerprints(self, goals: Mapping[str, str], names: Iterable[str]) -> Mapping[str, str]:
-        """Return the target fingerprints with the named members left at their current ones.
+        """Return the desired launch hashes `goals`, with the named members set to the hashes that they have now.
 
-        Thus these members keep their processes.
+        Those members then do not count as outdated, and keep their processes.
         """
         return {**goals, **{name: self._members[name].fingerprint for name in names if name in self._members}}
 
     def _stop_job_unless_due(self) -> None:
-        """Cancel a job's pending start unless one of its runs is due."""
+        """Keep a job's member from starting, unless it is time for one of the job's runs."""
         if self._rules.is_job and not self._is_job_run_due:
             pending = [name for name, member in self._members.items() if member.state is MemberState.PENDING]
             self._dispatch_to_members(pending, StopRequested(reason="waits for its time"))
@@ -782,9 +787,9 @@ class _AgentStateTransition:
         )
 
     def _is_successor_for_change(self, name: str) -> bool:
-        """Return whether a member's successor runs the configuration on trial.
+        """Return whether a member's successor was started to try a changed configuration.
 
-        The successor of a rolling restart changes nothing.
+        The result is False for a successor of a rolling restart, which has the same settings as the old process.
         """
         change = self._state.trial
         return (
@@ -794,7 +799,7 @@ class _AgentStateTransition:
         )
 
     def _switch_members_to_new_spec(self, names: Iterable[str]) -> None:
-        """Switch members that are being stopped, or have no process, to the configuration on trial."""
+        """Make the named members, which are stopping or have no process, use the new configuration next."""
         if names := list(names):
             change = trial.record_switched_members(self._state.trial, names, self._now, is_proven=False)
             up = (
@@ -822,7 +827,11 @@ class _AgentStateTransition:
         self._dispatch_to_members(down, StartRequested(reason=rolling.CONFIGURATION_CHANGED_REASON))
 
     def _advance_one_off_step(self) -> None:
-        """Evaluate the runs of a one-off step, and start or stop runs as a configuration change requires."""
+        """Advance a one-off step, such as a migration, during a configuration change.
+
+        Record whether its runs have succeeded or failed, stop those that exceed their time limit, and start those that
+        are due.
+        """
         if self._state.phase is AgentPhase.STOPPING:
             return
         self._set_trial(one_off.update_trial_from_runs(self._state.trial, self._members))
@@ -1097,9 +1106,9 @@ class _AgentStateTransition:
         )
 
     def _fail_members_not_offered_in_time(self) -> None:
-        """Fail a change or rolling restart if the balancers have not offered a new process in time.
+        """Fail a change or rolling restart if the balancers have not offered a new process to clients in time.
 
-        Members that nothing waits for any more are forgotten.
+        Also stop waiting for the balancers' confirmation of members that no longer hold up a change or restart.
         """
         if not (unconfirmed := self._state.pending_offers.unconfirmed_members):
             return

@@ -76,7 +76,7 @@ _VALUELESS_DOCKER_FLAG_PATTERN: Final = re.compile(
 def detect_single_instance_program(words: Sequence[str]) -> str | None:
     """Return the name of the database, queue or scheduler that a command runs, or None if it is unknown.
 
-    Shells and wrappers are seen through.
+    The program is also recognised inside `sh -c` or after a wrapper such as `env` or `nice`.
     """
     rest, wrapper = iter(words), ""
     for word in rest:
@@ -101,9 +101,10 @@ def detect_single_instance_image(image: str) -> str | None:
 
 
 def describe_second_process_risk(agent: AgentSpec) -> tuple[str, str] | None:
-    """Return a warning and a remedy if an agent's database or queue might by default be started twice.
+    """Return a warning and a remedy if two processes of an agent's database might use the same data.
 
-    That happens if a well-known program may get a successor that nobody has asked for.
+    This happens if the agent runs a well-known database or queue, and the default settings start its new process before
+    the old one has stopped. Otherwise return None.
     """
     if agent.executable is None or agent.recycling.max_surge is not None or not compute_max_surge(agent):
         return None

@@ -1,7 +1,9 @@
-"""The settings that a member's process is started with, and their fingerprint to detect changes.
+"""Defines the settings that a member's process is started with, and their hash, the *fingerprint*.
 
-A key with `ChangeEffect.REPLACE` needs a field in `LaunchSpec`, with the name of the one that it fills in `AgentSpec`.
-The fingerprints, the replacement of the members and `quaestor plan` follow from that.
+A member is replaced when its fingerprint changes, and `quaestor plan` predicts replacements from it.
+
+So each configuration key that is declared with `ChangeEffect.REPLACE` needs a field in `LaunchSpec`, with the same name
+as its field in `AgentSpec`.
 """
 
 from __future__ import annotations
@@ -17,10 +19,10 @@ from quaestor_actors.core.spec import AgentSpec
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LaunchSpec:
-    """The values that one member's process is started with. Only a restart changes them.
+    """The command, environment and limits with which one member's process is started.
 
-    Fields without a default are part of every fingerprint. A field with a default is part of it only where it is set,
-    so a new version of this project restarts no member because of a field that it adds.
+    Changing them requires a restart, which a hash of them (`fingerprint`) detects. The hash leaves out fields that have
+    their default value, so upgrading to a quaestor with a new field restarts no member.
     """
 
     agent_type: str = field(compare=False)
@@ -39,9 +41,9 @@ class LaunchSpec:
     token: int | None = None
     """The fencing token of a floating agent's member."""
     links: tuple[tuple[str, str], ...] = field(default=(), compare=False)
-    """The symbolic links that lead to this release, each with the target that it had at load time.
+    """The symbolic links in the path to the deployed program, each with its target at load time.
 
-    These targets count even if the links point elsewhere when the process starts.
+    The process is started from these targets, even if the links have been changed since.
     """
     secrets: tuple[tuple[str, str], ...] = field(default=(), repr=False)
     memory_limit_bytes: int | None = None
@@ -49,19 +51,19 @@ class LaunchSpec:
     control_group: str | None = field(default=None, compare=False)
     """The directory of the cgroup that enforces the memory and CPU limits, or None if there is none.
 
-    It is new at each start.
+    Each start of a process uses a new cgroup.
     """
     is_program_found: bool = field(default=False, compare=False)
     # New fields come last, and have a default.
 
     @property
     def fingerprint(self) -> str:
-        """A hash of the launch settings, which differs when the member needs a restart.
+        """A hash of the launch settings. A member must restart when this hash changes.
 
-        State files hold it, so every version must compute the same one.
+        The hash is saved in state files, so every version of quaestor must compute it in the same way.
 
-        Values of the environment may be secrets. The digest is of all values together, so they cannot be guessed from
-        it one by one.
+        Environment variables may hold secrets. All values are hashed together, so a single secret cannot be guessed
+        from the hash.
         """
         digested: list[object] = []
         for each in fields(self):
@@ -82,7 +84,8 @@ LAUNCH_SPEC_FIELD_NAMES: Final = frozenset(
 ) | {"agent_type", "release", "links", "is_program_found"}
 """The names of the `AgentSpec` fields that determine how a member's process is started.
 
-They are the fields of keys, and those that the loader adds.
+These are the fields whose configuration keys restart a member when changed, and four fields that the configuration
+loader computes.
 """
 
 _FIELDS_SHARED_BY_ALL_MEMBERS: Final = LAUNCH_SPEC_FIELD_NAMES - {"ports"}

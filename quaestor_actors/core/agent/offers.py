@@ -1,7 +1,10 @@
-"""Tracks the new processes that the balancers must offer to clients before a rollout continues.
+"""Makes a rollout wait until the balancers offer each new process to clients.
 
-A successor is asked about at the moment at which it would prove a change or take over, and the answer counts only in
-that decision. A member that has changed without such an answer is `unconfirmed` until there is one, and counts as away.
+For a successor, the balancers are queried when it is about to pass the trial or to take over. Their answer is used for
+that one decision only.
+
+A member that was replaced without such an answer counts as unavailable, until the balancers confirm that they offer its
+new process.
 """
 
 from __future__ import annotations
@@ -57,7 +60,7 @@ class PendingOffers:
     """The new processes of an agent that the balancers have not yet confirmed they offer to clients."""
 
     unconfirmed_members: frozenset[str] = frozenset()
-    """The members whose current or next process the balancers have yet to offer to clients."""
+    """The replaced members for which the balancers have not yet confirmed that they offer the new process."""
     processes_to_query: tuple[str, ...] = ()
     """The ids of the members and successors about which the supervisor must query the balancers now."""
     objections: Mapping[str, NotOfferedStatus] = field(default_factory=lambda: MappingProxyType({}))
@@ -65,7 +68,7 @@ class PendingOffers:
 
 
 def has_separate_location(successor: SupervisedMember, member: SupervisedMember) -> bool:
-    """Return whether a successor and its member both serve, on different ports."""
+    """Return whether a member's old process and its successor both serve, each on a port of its own."""
     serve = (
         successor.state is member.state is MemberState.SERVING
         and successor.should_run
@@ -75,9 +78,10 @@ def has_separate_location(successor: SupervisedMember, member: SupervisedMember)
 
 
 def can_be_offered(member: SupervisedMember | None, fingerprint: str | None) -> bool:
-    """Return whether a member is in the registry with the given launch fingerprint, or soon will be.
+    """Return whether it is worth waiting for the balancers to offer a member to clients.
 
-    It must get there without an operator's help.
+    It is if the member serves with the launch settings whose hash is `fingerprint`, or will serve without an operator's
+    help. It is not for a stopped, failed or drained member.
     """
     if member is None or not member.should_run or member.state in TERMINAL_STATES or member.drained is not None:
         return False

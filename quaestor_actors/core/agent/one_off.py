@@ -1,9 +1,10 @@
 """Decides when a one-off step, such as a migration, runs during a configuration change.
 
-A one-off step is an agent on which others depend with `completed`.
+A one-off step is an agent on which others depend with `completed`. The root actor tells it when to run, and if it
+fails, the change fails.
 
-It runs when the root actor says so, and its failure fails the change. A run is never replaced, and going back never
-runs it: the previous release may not know what the next one has done to the data.
+A running step is never replaced by a newer one. A rollback never runs the step, because the older version may not
+understand what the newer one has done to the data.
 """
 
 from __future__ import annotations
@@ -21,9 +22,9 @@ DEFAULT_ONE_OFF_TIMEOUT_S = MemberRules().max_run_s
 
 
 def list_members_due_to_run(change: Trial, members: Mapping[str, SupervisedMember]) -> list[str]:
-    """Return the members of a one-off step that must start their run for a change now.
+    """Return the members of a one-off step that must be started now for the current configuration change.
 
-    A run of another specification has to end first.
+    A member that still runs with other settings is left out until that run has ended.
     """
     if not change.is_in_progress:
         return []
@@ -39,9 +40,10 @@ def _can_begin_run(member: SupervisedMember | None, goal: str) -> bool:
 
 
 def is_run_time_limited(change: Trial, members: Mapping[str, SupervisedMember], *, had_time_limit: bool) -> bool:
-    """Return whether `maxRunSeconds` currently applies to the runs of a one-off step.
+    """Return whether the time limit `maxRunSeconds` currently applies to a running one-off step.
 
-    Runs keep the limit when their change is given up, because the next change waits for them.
+    It applies while a configuration change waits for the step. If that change is abandoned, it still applies until the
+    run ends, because the next change must wait for that run.
     """
     is_awaited = change.is_in_progress and not change.is_proven
     return is_awaited or (had_time_limit and any(each.state in LIVE_STATES for each in members.values()))
@@ -60,7 +62,7 @@ def describe_run_timeout(limit_s: float) -> str:
 
 
 def update_trial_from_runs(change: Trial, members: Mapping[str, SupervisedMember]) -> Trial:
-    """Return the trial marked as proven or failed, if the one-off step's runs have succeeded or failed."""
+    """Return the change's trial as passed if the one-off step has completed, or as failed if it has failed."""
     if change.previous_fingerprints is None:
         return (
             change
@@ -88,12 +90,15 @@ def have_all_members_completed(names: Mapping[str, str], members: Mapping[str, S
 
 
 def find_finished_trial_stage(change: Trial) -> TrialStage:
-    """Return the last stage of a configuration's trial that this one-off step has finished."""
+    """Return how far a one-off step has got in a configuration change.
+
+    That is the change's current stage if the step has completed or there is no change, and `WAIT` otherwise.
+    """
     return change.stage if change.is_proven or not change.change_number else TrialStage.WAIT
 
 
 def has_failed_with_other_spec(member: SupervisedMember, fingerprint: str) -> bool:
-    """Return whether a member's last run has failed, with launch settings other than `fingerprint`."""
+    """Return whether a member's last run failed with launch settings other than the configured ones."""
     has_failed = (
         member.state not in LIVE_STATES
         and not member.completed
@@ -103,9 +108,9 @@ def has_failed_with_other_spec(member: SupervisedMember, fingerprint: str) -> bo
 
 
 def restore_completed_state(member: SupervisedMember, now: float) -> SupervisedMember:
-    """Return a one-off step's member reset to completed, after its run in a change has failed.
+    """Return a one-off step's member marked as completed again, after it failed with another configuration.
 
-    Other agents still depend on its having completed.
+    The step had completed before that change, and the agents that depend on it must not be blocked by the failure.
     """
     reason = f"had completed before a change in which it failed: {member.cause or member.reason}"
     done = replace(member, state=MemberState.STOPPED, reason=reason, since=now, deadline=None, should_run=False)

@@ -10,7 +10,7 @@ from quaestor_actors.core.member.state import SupervisedMember, strip_successor_
 def find_members_with_occupied_port(
     ports: Mapping[str, int], all_processes: Sequence[SupervisedMember], previous_ports: Mapping[str, int]
 ) -> frozenset[str]:
-    """Return the members whose configured port another member still has, or will start with.
+    """Return the members that cannot start because another member uses, or is about to use, their port.
 
     Args:
         ports: the configured port of each member.

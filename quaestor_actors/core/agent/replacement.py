@@ -1,9 +1,10 @@
-"""A fast path that predicts which members restart at once after their processes have exited.
+"""A shortcut that restarts exited members quickly, before the agent's full state machine has run.
 
-In the usual case, members that served restart at once.
+Usually a member that was serving restarts at once. The state machine in `core.agent.group` takes ten times as long to
+decide that, and clients would wait meanwhile.
 
-Clients wait meanwhile, and `core.agent.group` takes ten times as long to decide on everything else, too. It decides
-afterwards, and always asks for these starts.
+So this module predicts the restarts that are certain. The state machine runs afterwards, and always requests the same
+starts.
 """
 
 from __future__ import annotations
@@ -21,9 +22,9 @@ _STATES_USING_START_SLOT = frozenset({MemberState.PENDING, MemberState.STARTING}
 def predict_immediate_restarts(
     group: AgentState, exits: Mapping[str, ProcessExited], now: float, rules: MemberRules
 ) -> tuple[SpawnProcess, ...]:
-    """Return the process starts that are certain to follow the given process exits.
+    """Return the restarts that the agent's state machine is certain to request for the given exits.
 
-    Return none if any of the exits may lead to something else.
+    Return an empty tuple unless every one of the exits leads to an immediate restart.
 
     Args:
         group: its state before the ends.

@@ -1,6 +1,6 @@
-"""Classifies restarts by their cause, for the metrics.
+"""Classifies the restarts of members by cause, such as `exited` or `unhealthy`, for the metrics.
 
-The member's `reason` is the sentence for people.
+The explanation for people is separate, in the member's `reason`.
 """
 
 from __future__ import annotations
@@ -25,9 +25,10 @@ class RestartKind(StrEnum):
     UNHEALTHY = "unhealthy"
     """The supervisor stopped the process because it failed its health checks."""
     REPLACED = "replaced"
-    """The process was replaced on purpose, such as by an operator or for a configuration change.
+    """The process was replaced on purpose, not because it failed.
 
-    It may also be replaced for its age or size, or together with others.
+    The cause may be an operator, a configuration change, its age or memory use, or a restart together with other
+    members.
     """
 
 

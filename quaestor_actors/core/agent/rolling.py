@@ -1,9 +1,13 @@
-"""Replaces members while the agent keeps serving: chooses the next ones, and tracks a rolling restart.
+"""Chooses which members to replace next so that the agent keeps serving, and tracks a rolling restart.
 
-With `max_surge` a member gets a successor beside it, and ends when that serves. Without, it ends first, and an agent
-never has more than `max_unavailable` members away at once. Both hold for a rolling restart and a changed configuration
-alike; recycling always ends the member first, because its memory may be needed. If a replacement fails before it has
-served, a rolling restart is aborted: the other members would fail in the same way.
+With `max_surge`, a member's new process starts first, and the old one stops when the new one serves. Without it, the
+old process stops first, and at most `max_unavailable` members are down at once.
+
+This holds for rolling restarts and configuration changes alike. Recycling always stops the old process first, because
+its memory may be needed.
+
+If a new process fails before it serves, the rolling restart is aborted, because the other members would fail in the
+same way.
 """
 
 from __future__ import annotations
@@ -56,8 +60,8 @@ def choose_replacements(
 ) -> MembersToReplace:
     """Choose the members to replace now, within the limits of `max_unavailable` and `max_surge`.
 
-    A member that does not serve yet, or serves badly, is replaced at once if its specification has changed or an
-    operator restarts it. Clients lose nothing, and the replacement may be the remedy.
+    These limits do not delay a member that gets no requests. It is replaced at once if its settings have changed or an
+    operator restarts it. Clients lose nothing by that, and the new process may fix its problem.
 
     Args:
         members: all members of an agent.
@@ -189,9 +193,10 @@ def remove_from_rollout(rollout: Rollout, name: str) -> Rollout:
 def advance_rollout(
     rollout: Rollout, members: Mapping[str, SupervisedMember], unconfirmed_members: AbstractSet[str] = frozenset()
 ) -> Rollout:
-    """Return the rolling restart without its finished members, or aborted if one has failed to serve.
+    """Return the progress of a rolling restart, with the members that are done removed from it.
 
-    A member is finished when it serves and is offered again, has done its work, was stopped, or left the configuration.
+    A member is done when its new process serves and is offered to clients, or when it has completed its work, was
+    stopped or is no longer configured. If a new process fails to serve, the rolling restart is aborted.
     """
     if not rollout.is_active:
         return rollout

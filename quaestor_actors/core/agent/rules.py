@@ -63,8 +63,9 @@ def compute_max_surge(agent: AgentSpec) -> int:
 def explain_why_no_successors(agent: AgentSpec) -> str:
     """Return why an agent's members must stop before they are replaced, or "" if they get successors.
 
-    Two processes at the same time may do harm: floating members run once in all hosts together, a store has its data
-    for itself, and a task would be done twice. Without a health check a successor proves nothing.
+    A successor runs at the same time as the old process, which may do harm: a floating member must run only once in the
+    cluster, a key-value store cannot share its data, and a task would be done twice. Also, without a health check
+    nobody can tell whether the successor works.
     """
     is_default = agent.recycling.max_surge is None
     reasons = (

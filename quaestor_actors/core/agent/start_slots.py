@@ -73,9 +73,9 @@ def record_starting_members(
 
 
 def select_agents_to_start(slots: StartSlots, now: float) -> tuple[tuple[str, ...], float]:
-    """Return the agents that may start members next, and the time from which they may.
+    """Return the waiting agents that get the next start slots, and the time at which those are free.
 
-    The caller asks again after any change.
+    The caller must call this again whenever `slots` has changed.
     """
     if not slots.waiting_agents:
         return (), now

@@ -34,9 +34,9 @@ class AgentState:
     restart_times: tuple[float, ...] = ()
     """The times of recent restarts."""
     held_members: frozenset[str] = frozenset()
-    """The members that the restart strategy restarts together.
+    """The members that are held back because the restart strategy restarts them together.
 
-    None of them starts before all have ended and the backoff is over.
+    None of them starts again until all of them have ended and the backoff is over.
     """
     rollout: Rollout = field(default_factory=Rollout)
     """The last rolling restart."""
@@ -57,17 +57,18 @@ class AgentState:
     call_monitor: CallMonitorState = field(default_factory=CallMonitorState)
     """The results of the calls to the old and the new version during the last change."""
     must_stop_before_start: bool = False
-    """Whether old processes must end before new ones start, because a port is not free until then."""
+    """Whether old processes must end before new ones start, because they hold a port that those need."""
     has_completed: bool = False
     """Whether all members of a one-off step have completed once since the cluster's start."""
     has_blocked_change: bool = False
     """Whether the current run of a one-off step has blocked a configuration change."""
     settles_at: float | None = None
-    """The time at which the trial must be evaluated again, or None if only events can change it."""
+    """The time at which a new process will have served for the settle time, or None if none is awaited."""
     is_supervised: bool = False
-    """Whether a supervisor manages these members.
+    """Whether a supervisor is managing these members.
 
-    If a state file says so, that supervisor was killed, and did not stop in order with its cluster.
+    A supervisor that stops normally with its cluster clears this flag. So if a state file has it set, the last
+    supervisor was killed.
     """
 
     @property
@@ -90,7 +91,7 @@ class AgentState:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartAll:
-    """Start the agent."""
+    """The event that tells an agent to start all its members."""
 
     can_start_members: bool = True
     """Whether members may start at once; if not, they wait for `MemberStartsAllowed`."""
@@ -118,7 +119,7 @@ class MemberStartsBlocked:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StopAll:
-    """Stop the agent with all its members."""
+    """The event that tells an agent to stop, with all its members."""
 
     reason: str
     force: bool = False
@@ -136,7 +137,7 @@ class ReplaceAll:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MembersReconfigured:
-    """The agent has a new specification."""
+    """The event that an agent has a new specification, which may add, replace or remove members."""
 
     configured_fingerprints: Mapping[str, str]
     """The fingerprint of each member's `LaunchSpec`, for all members of the agent."""
@@ -147,7 +148,7 @@ class MembersReconfigured:
     change_number: int = 0
     """The number of the change that brings the specification, or 0 if it applies without a trial."""
     previous_fingerprints: Mapping[str, str] | None = None
-    """The member fingerprints of the last good specification, or None if there is no trial.
+    """The fingerprint of each member in the last good configuration, or None if there is no trial.
 
     The mapping is empty for a new agent.
     """
@@ -167,7 +168,7 @@ class MembersReconfigured:
 
     @property
     def trial(self) -> Trial:
-        """The initial trial of the new specification, before any member runs with it."""
+        """A new `Trial` built from this event's fields, in which no member has been changed yet."""
         return Trial(
             change_number=self.change_number,
             target_fingerprints=self.configured_fingerprints,

@@ -1,8 +1,9 @@
-"""Tracks an agent's trial: which members get a new specification, and why the change has stopped.
+"""Tracks an agent's trial: which members get a changed configuration, and whether they prove it.
 
-The root tells the agent its stage (`core.changes.progress`). To prove the change, one new process must serve for the
-settling time. Old processes stop only in the last stage, unless they must stop first. Members that the change removes
-keep running until the commit, which ends the trial.
+The root tells the agent how far it may go (its `TrialStage`; see `core.changes.progress`). To prove the change, one new
+process must serve for the settle time. Old processes stop only in the last stage, unless they must stop before a new
+one can start. Members that the change removes keep running until the commit, which ends the trial. If the change stops,
+the trial keeps the reason.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ class TrialStage(IntEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Trial:
-    """The progress of an agent's members in proving the last change to its specification."""
+    """The state of an agent's trial: which members have the new configuration, and whether it works."""
 
     change_number: int = 0
     """The number of the configuration change, or 0 if there is none."""
@@ -44,19 +45,22 @@ class Trial:
     """
     stage: TrialStage = TrialStage.REPLACE
     early_stopped_members: frozenset[str] = frozenset()
-    """The members that had to stop early, because other members need their ports or their data."""
+    """The members that were stopped before the commit, because others need their ports or their data."""
     max_members: int | None = None
     """The maximum number of members that get the new specification, or None for all members."""
     has_new_health_check: bool = False
-    """Whether the new specification changes the members' health check."""
+    """Whether the configuration on trial changes the members' health check."""
     switch_time_by_member: Mapping[str, float] = field(default_factory=lambda: MappingProxyType({}))
-    """The time at which each switched member got the new specification."""
+    """The time at which each member was switched from the old to the new configuration, by member."""
     unproven_switch_times: Mapping[str, float] = field(default_factory=lambda: MappingProxyType({}))
     """The switch times of the members that have not proven the new specification yet."""
     previously_serving_members: frozenset[str] = frozenset()
-    """The members whose old process was healthy and had to stop first. Their new process must serve, too."""
+    """The members whose healthy old process had to stop before the new one could start.
+
+    Since they served before, their new process must serve, too.
+    """
     is_proven: bool = False
-    """Whether a member has served with the new specification for the settling time."""
+    """Whether a member has served with the new specification for the settle time."""
     seems_to_raise_error_rate: bool = False
     """Whether a new process seems to have a higher call error rate than the old version.
 
@@ -80,7 +84,7 @@ class Trial:
 
     @property
     def is_in_progress(self) -> bool:
-        """Whether the trial is in progress: members may get the new specification, and a failure stops it."""
+        """Whether the trial has begun and not stopped, so that members may get the new configuration."""
         return self.previous_fingerprints is not None and self.stage > TrialStage.WAIT and not self.stop_reason
 
     @property
@@ -90,9 +94,9 @@ class Trial:
 
     @property
     def compares_error_rates(self) -> bool:
-        """Whether the call error rate of the new processes is compared with that of an old version.
+        """Whether the trial checks that the new processes fail no more calls than the old ones.
 
-        For a new agent, the old version is among the removed members.
+        A new agent has no old processes, so it is compared with members that the change removes.
         """
         return self.is_in_progress and (self.replaces_processes or not self.previous_fingerprints)
 
@@ -117,28 +121,28 @@ class Trial:
 
     @property
     def affected_member_count(self) -> int:
-        """How many members the change starts or replaces while it is on trial."""
+        """The number of members that the configuration on trial adds or replaces."""
         return sum(map(self.changes_member, self.target_fingerprints))
 
     def changes_member(self, name: str) -> bool:
-        """Return whether a member is new, or has another specification than the last good one."""
+        """Return whether the configuration on trial adds this member, or changes how it is started."""
         if self.previous_fingerprints is None or name not in self.target_fingerprints:
             return False
         return self.target_fingerprints[name] != self.previous_fingerprints.get(name)
 
     def is_applied_to_member(self, member: SupervisedMember) -> bool:
-        """Return whether the change affects a member, and the member already runs the new specification."""
+        """Return whether a member is new or changed, and already runs with the configuration on trial."""
         return (
             self.changes_member(member.member_id) and member.fingerprint == self.target_fingerprints[member.member_id]
         )
 
     def is_applied_to_process(self, process: SupervisedMember) -> bool:
-        """Return whether the change affects a process or successor that already runs the new specification."""
+        """Return whether a process (or successor) of a changed member runs with the configuration on trial."""
         name = strip_successor_suffix(process.member_id)
         return self.changes_member(name) and process.fingerprint == self.target_fingerprints[name]
 
     def has_member_exited_early(self, member: SupervisedMember) -> bool:
-        """Return whether a new process has ended normally, although it had to prove the change by serving."""
+        """Return whether a member that served before the change has exited normally without proving it."""
         return (
             member.completed
             and member.member_id in self.previously_serving_members
@@ -160,7 +164,7 @@ class Trial:
 
 
 def begin_trial(before: Trial, members: Mapping[str, SupervisedMember], incoming: Trial, now: float) -> Trial:
-    """Return the trial for a specification that has just arrived: a new one, or the current one continued.
+    """Return the trial for a configuration that has just arrived, continued if it is the same change.
 
     Args:
         before: the last trial.
@@ -204,7 +208,7 @@ def begin_trial(before: Trial, members: Mapping[str, SupervisedMember], incoming
 
 
 def is_serving_or_starting(member: SupervisedMember) -> bool:
-    """Return whether a member serves, or may soon serve with its current specification."""
+    """Return whether a member is healthy, or is starting or running without having failed."""
     is_new = (
         member.should_run and not member.consecutive_failures and member.state in LIVE_STATES | {MemberState.PENDING}
     )
@@ -220,7 +224,7 @@ def _is_stopped_by_operator(member: SupervisedMember | None) -> bool:
 
 
 def count_pending_members(trial: Trial, members: Mapping[str, SupervisedMember]) -> int:
-    """Return how many members will still get the new specification, unless the change stops."""
+    """Return how many members have yet to be switched to the configuration on trial."""
     left = sum(not _is_stopped_by_operator(members.get(name)) for name in trial.list_pending_members())
     return (
         left
@@ -236,7 +240,7 @@ def choose_target_fingerprints(
     with_successor: AbstractSet[str],
     blocked_members: AbstractSet[str],
 ) -> Mapping[str, str]:
-    """Return the fingerprint that each member should run now: the new one if it may switch, else the old.
+    """Choose for each member whether it runs the old or the new configuration now, as a fingerprint.
 
     Args:
         trial: the current trial.
@@ -316,9 +320,9 @@ def evaluate_trial(
     *,
     unconfirmed_ids: AbstractSet[str] = frozenset(),
 ) -> Trial:
-    """Return the trial, updated with which new processes have failed or proven the specification.
+    """Return the trial, updated with the new processes that have failed or served for the settle time.
 
-    Processes that the balancers have not confirmed prove nothing.
+    The processes in `unconfirmed_ids`, which the balancers have not confirmed yet, cannot prove the change.
     """
     if trial.is_proven and trial.previous_fingerprints is None:
         return trial
@@ -380,10 +384,10 @@ def _iter_settle_times(
 
 
 def _find_failed_members(trial: Trial, members: Mapping[str, SupervisedMember]) -> Iterator[tuple[str, str]]:
-    """Yield the members that have failed with the new specification.
+    """Yield the name and the failure of each member that has failed with the new configuration.
 
-    Canaries may fail once they are complete: an operator compares them with the others. After the change has stopped,
-    only members that have not proven it go back.
+    Once all canaries have the change, their failures are ignored, because an operator compares them with the other
+    members. After the change has stopped, only members that have not proven it are yielded, and so rolled back.
     """
     goes_on = (
         trial.max_members is None or trial.stage is not TrialStage.REPLACE or count_pending_members(trial, members) > 0
@@ -423,9 +427,9 @@ def fail_trial(trial: Trial, name: str, reason: str) -> Trial:
 def find_settle_time(
     trial: Trial, members: Mapping[str, SupervisedMember], successors: Mapping[str, SupervisedMember], settle_s: float
 ) -> float | None:
-    """Return the time at which the first new process completes the settle time.
+    """Return the earliest time at which a new process will have served for the whole settle time.
 
-    The result is None if no new process serves, or if one has already completed it.
+    The result is None if no new process serves, or if the change is already proven.
     """
     if trial.stop_reason or trial.is_proven or trial.seems_to_raise_error_rate:
         return None

@@ -48,9 +48,9 @@ class AlertCondition:
     agent: str = ""
     """The name of the affected agent or actor, or "" if the condition concerns the cluster."""
     has_grace_period: bool = False
-    """Whether the condition causes an alert only after the receiver's `unhealthySeconds`.
+    """Whether the condition must last for the receiver's `unhealthySeconds` before it causes an alert.
 
-    Such a condition may pass by itself.
+    This is for problems that may go away by themselves.
     """
     member: str = ""
     """The member whose output may explain the condition."""
@@ -131,7 +131,7 @@ class IncidentState:
     last_sent_at: Mapping[IncidentKind, float] = field(default_factory=dict)
     """When a condition of each kind was last reported, in monotonic seconds."""
     restored_at: float = -math.inf
-    """When the incidents were read from a file, in monotonic seconds."""
+    """The monotonic time at which this state was loaded from its file after a restart."""
 
 
 def decide_alerts(
@@ -235,7 +235,8 @@ def _select_due_conditions(
 ) -> tuple[AlertCondition, ...]:
     """Return the alert conditions to report now.
 
-    Of members that crash together, some may serve for a moment.
+    A due condition that has passed is still reported along with active ones of its kind, because some of the members
+    that crash together may serve for a moment.
     """
     due: dict[IncidentKind, list[PendingAlert]] = {}
     for pending in pending_alerts.values():

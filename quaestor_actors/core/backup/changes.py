@@ -33,9 +33,9 @@ def iter_value_changes(backup: Backup, current: Mapping[ValueName, str]) -> Iter
 
 
 def count_changes(backup: Backup, current: Mapping[ValueName, str]) -> dict[tuple[str, str], Counter[str]]:
-    """Return how many keys a restore would `add`, `replace` and `delete`, by group and state.
+    """Count the keys that a restore would `add`, `replace` and `delete` in each group's shared states.
 
-    Groups and states without changes are left out.
+    The result is by group name and state name. States without changes are left out.
     """
     counts: defaultdict[tuple[str, str], Counter[str]] = defaultdict(Counter)
     for name, value in iter_value_changes(backup, current):
@@ -88,8 +88,8 @@ def assign_job_histories(
 ) -> dict[JobName, JobHistory]:
     """Return the saved history to restore for each job whose agent is in the backup.
 
-    A job takes the record of its own host. The hosts may be others now: then it takes that of another, a paused one
-    first, because a pause is easier to undo than a run.
+    A job gets the history that was saved for its own host. If the backup has none for that host, the job gets that of
+    another host. A paused history is preferred then, because a pause is easier to undo than a run.
     """
     by_agent = {
         name.agent: record for name, record in sorted(saved_records.items(), key=lambda each: bool(each[1].paused))

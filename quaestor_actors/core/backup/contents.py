@@ -23,7 +23,7 @@ class JobName(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Backup:
-    """The persistent data of groups, and of one cluster."""
+    """The contents of a backup: the values of groups, and a cluster's job and one-off step records."""
 
     taken_at: float
     """When the backup was taken, in seconds since the epoch."""
@@ -34,13 +34,13 @@ class Backup:
     source_id: str = ""
     """A random id that shows whether two backups come from the same etcd data.
 
-    etcd keeps one for each backup scope. It is lost with the data, and restored with them. It is empty if there was no
-    etcd, or if etcd refused to store it.
+    etcd stores one id for each thing that is backed up (a cluster, one group, or all groups). The id is lost with
+    etcd's data, and restored with them. It is empty if there was no etcd, or if etcd refused to store it.
     """
     is_from_local_etcd: bool = False
     """Whether the groups were stored in the single-machine etcd that the peers daemon runs."""
     highest_revision: int = 0
-    """An upper bound of all fencing tokens and revisions issued so far, or 0 if there was no etcd."""
+    """A number that no fencing token or etcd revision exceeded at the backup, or 0 without etcd."""
     groups: frozenset[str] = frozenset()
     """The names of all groups that had members or values."""
     values: Mapping[ValueName, str] = field(default_factory=dict)

@@ -45,7 +45,7 @@ def find_leaders_to_replace(groups: Mapping[str, GroupState], lease: int = 0) ->
 def plan_leadership_takeover(
     groups: Mapping[str, GroupState], restored_groups: Iterable[str], lease: int, by: str
 ) -> Iterator[Operation]:
-    """Yield the next etcd operations by which a restore becomes the leader of all groups.
+    """Yield the next etcd writes that make the restore command the leader of all groups.
 
     The restore leads when there are no more operations, and `find_leaders_to_replace` finds no leader.
 

@@ -75,7 +75,7 @@ def format_backup(backup: Backup) -> Iterator[bytes]:
 
 
 def parse_header(line: bytes) -> Backup:
-    """Parse the first line of a backup file into a backup without values and records.
+    """Parse the first line of a backup file into a `Backup` that has only its metadata.
 
     Raises:
         UnusableBackupError: it is damaged, or of a later version.

@@ -1,12 +1,12 @@
 """Decides which members of a service are ejected for failing calls, and what share they still get.
 
-A member's first failure begins a *failure window*. The window is compared with what the siblings did in the same time,
-so a failure of all members ejects none. It ends when the member is no worse than they are, or with its *ejection*.
-After a delay, an ejected member is on *probation*: it gets a few calls, and more with each one that does not eject it
-again.
+From a member's first failed call on, its calls are counted in a *failure window*. They are compared with its siblings'
+calls in the same time, so nobody is ejected if all members fail. The window ends when the member is no worse than its
+siblings, or when it is ejected. After a delay, an ejected member is on *probation*: it gets a few calls, and its share
+grows with each call unless it is ejected again.
 
-The balancer and the SDK's channels both decide with this module, so it imports only the standard library. The state
-changes in place, because a channel records each call.
+The balancer and the SDK's channels both use this module, so it imports only the standard library. The state changes in
+place, because a channel records each call.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ The margin between the error rates must be reached, too.
 """
 
 AFFINITY_ERROR_RATE_MARGIN = 0.75
-"""The error rate margin for ejections in a service with session affinity.
+"""How much worse than its siblings a member must be for an ejection, if sessions stick to members.
 
-It is a fraction of the calls that succeed on other members. The members of such a service get different calls: all
-those of one broken session fail at the same member, whichever it is. A broken member fails nearly all.
+The margin is a fraction of the siblings' success rate. It is high because all calls of one broken session fail at the
+same member, even a healthy one, whereas a broken member fails nearly all its calls.
 """
 
 EJECTION_EVIDENCE_THRESHOLD = 13.0
@@ -48,10 +48,10 @@ MIN_FAILURES_TO_EJECT = 3
 """The minimum number of failures that ejects a member."""
 
 MIN_EXPECTED_SIBLING_FAILURES = 10
-"""The number of expected sibling failures from which the siblings' earlier successes count, too.
+"""The threshold from which a member that fails alone is also compared with earlier successful calls.
 
-If the siblings have no failure, although the member's error rate predicts this many, the successful calls before the
-failure window are included in the comparison.
+It is the number of calls that the siblings would have failed at the member's error rate. If it is reached and they have
+failed none, the successful calls before the member's first failure are included in the comparison.
 """
 
 MAX_FAILURE_WINDOW_CALLS = 1_000
@@ -83,9 +83,9 @@ IDLE_SHARE_RESET_S = 60.0
 
 SIBLING_WINDOW_CALLS = 20
 EARLY_PROBATION_ERROR_RATIO = 0.75
-"""The ratio of the siblings' error rate to an ejected member's at which its probation starts early.
+"""The fraction of an ejected member's error rate that its siblings must reach to end its ejection early.
 
-The siblings' rate is that of their last full window of calls.
+The member's probation then begins at once. The siblings' rate is that of their latest sample of calls.
 """
 
 FAILURES_TO_DISTRUST_LOAD = 2
@@ -101,7 +101,7 @@ MIN_CALLS_FOR_ERROR_RATE = 0.02
 """The decayed call count below which a member has no error rate."""
 
 EJECTION_CHECK_INTERVAL_S = 0.02
-"""The minimum seconds between two ejection checks of all members that calls of siblings trigger."""
+"""The minimum seconds between two checks of all members for ejection while calls are being recorded."""
 
 K = TypeVar("K", bound=Hashable)
 
@@ -236,9 +236,9 @@ class _EjectionState:
     probation_starts_at: float
     healthy_calls_at_start: CallCounts
     earlier_sibling_calls: CallCounts
-    """The siblings' call counts from their last full window of calls.
+    """The latest complete sample of the siblings' calls, with which the member is compared.
 
-    That window ended at `healthy_calls_at_start`.
+    The next sample is counted from `healthy_calls_at_start`.
     """
     probation_calls: CallCounts | None = None
     """The member's call counts during its probation, or None if the probation has not begun."""
@@ -265,7 +265,7 @@ class EjectionTracker(Generic[K]):
         A change replaces the dictionary.
         """
         self.failing_members: frozenset[K] = frozenset()
-        """The members whose last calls have failed."""
+        """The members that have failed at least `FAILURES_TO_DISTRUST_LOAD` calls in a row."""
         self._stats_by_member: dict[K, _MemberCallStats] = {}
         self._failure_windows: dict[K, _FailureWindow] = {}
         self._ejection_states: dict[K, _EjectionState] = {}
@@ -460,7 +460,7 @@ class EjectionTracker(Generic[K]):
         self._set_share(key, 0.0)
 
     def _are_siblings_failing_too(self, restriction: _EjectionState) -> bool:
-        """Return whether the siblings' last full window of calls was nearly as bad as the member's calls."""
+        """Return whether the siblings have lately failed nearly as often as the ejected member did."""
         window = self._healthy_member_calls.subtract(restriction.healthy_calls_at_start)
         if window.ended < SIBLING_WINDOW_CALLS:
             return False

@@ -93,7 +93,8 @@ NO_HAND_OUTS = HandOuts()
 class LiveLocation:
     """One registered location with its health and load. Times are seconds of the caller's monotonic clock.
 
-    The methods that run for each request or report name all fields, because `replace` takes twice as long.
+    The methods that run for each request or report call the constructor with all fields, because `dataclasses.replace`
+    takes twice as long.
     """
 
     registration: Registration
@@ -609,9 +610,10 @@ def is_last_usable_location(view: LiveView, registration: Registration) -> bool:
 
 
 def select_majority_tls_mode(entries: Sequence[LiveLocation]) -> Sequence[LiveLocation]:
-    """Return the entries that use the same transport as the majority: TLS or plain text.
+    """Return only the locations with TLS, or only those without, whichever are the majority.
 
-    A client of xDS has one kind of connection for a service. While a service changes its kind, the others have to wait.
+    An xDS client uses either TLS or plain text for a whole service. So while a service switches between the two, the
+    minority gets no calls.
     """
     with_tls = [each for each in entries if each.registration.location.use_tls]
     if not with_tls:

@@ -1,4 +1,4 @@
-"""The load that a worker reports, in the terms of the `LoadReporting` protocol."""
+"""Defines and parses `LoadReport`, a server's answer to the `ReportLoad` call of `LoadReporting`."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class LoadReport:
     failed_requests: int | None = None
     """The number of requests that have failed since the worker's start, or None if it does not count."""
     answered_requests: int = 0
-    """The number of requests that were answered without a failure."""
+    """The number of requests that the server has completed successfully."""
 
     def __post_init__(self) -> None:
         """Check the numbers."""

@@ -25,13 +25,14 @@ MAX_BUSY_POLLS_PER_S = 500
 MAX_IDLE_POLLS_PER_S = 200
 """The maximum load calls per second to all locations together, while no client asks for locations.
 
-With too many locations for these rates, the polling period grows. Urgent calls always have the higher limit.
+If there are too many locations for this rate, each is polled less often. While a first watch or an immediate poll is
+waiting, `MAX_BUSY_POLLS_PER_S` applies instead.
 """
 
 MAX_POLL_CATCH_UP_S = 0.02
-"""The maximum timer delay in seconds for which missed load calls are made up.
+"""The maximum lateness of a timer, in seconds, that is compensated by making extra load calls.
 
-Timers fire late, by a millisecond or more.
+Timers fire late by a millisecond or more, which would otherwise lower the rate of calls.
 """
 
 BUSY_POLL_INTERVAL_S = 0.1
@@ -85,7 +86,7 @@ class WatchEndReason(StrEnum):
     UNKNOWN = "unknown"
     """The server does not implement `WatchLoad`.
 
-    The workers of the original do not, for example.
+    An example is a worker of quaestor-mini-cluster, the C# program that this project derives from.
     """
     CROWDED = "crowded"
     """The server has too many watchers."""
@@ -367,9 +368,9 @@ class LoadSchedule(Generic[Key]):
 
     @staticmethod
     def _has_reported_since(location: _ScheduledLocation[Key], poll_started_at: float) -> bool:
-        """Return whether a location's watch has delivered a load report since a poll began.
+        """Return whether a location's `WatchLoad` stream has delivered a report since a poll began.
 
-        If so, the location is alive, and its requests may only delay the answer to the poll.
+        If so, the location is alive even if the poll times out: its other requests may only have delayed the answer.
         """
         return location.state is _LoadWatchState.WATCHED and location.last_report_at >= poll_started_at
 
@@ -416,7 +417,8 @@ class LoadSchedule(Generic[Key]):
 
         Args:
             now: The time.
-            late_s: How late this is. Calls that were possible within that time are made as well.
+            late_s: The seconds by which the timer has fired late. Calls that were possible within that time are made as
+                well.
         """
         effects = list[Effect[Key]]()
         is_busy = now < self._client_demand_ends_at

@@ -1,7 +1,8 @@
-"""Answers a supervisor's queries: whether a new location is offered, and how many calls have failed.
+"""Answers a supervisor's questions: whether the balancer offers a new process, and how many calls fail.
 
-The balancer compares the new location with those that it replaces. So a server that no balancer ever offers, such as a
-database without DNS, or a server on the `localhost` of another host, delays nothing.
+A new location need only be discoverable in the same ways as the locations that it replaces. So the supervisor does not
+wait for a server that no balancer ever offers, such as a database without DNS, or a server on the `localhost` of
+another host.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ IsPublishedPredicate = Callable[[Registration], bool]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PublishedLocations:
-    """The information on which locations a balancer's xDS and DNS servers publish."""
+    """The checks that tell whether a balancer gives out a location by xDS or by DNS."""
 
     is_in_xds: IsPublishedPredicate | None = None
     """The predicate for whether xDS clients get a location, or None if xDS is off."""

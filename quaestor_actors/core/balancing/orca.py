@@ -1,4 +1,4 @@
-"""The load that a server reports by ORCA, and the weights that follow from it."""
+"""Averages the load that servers report by ORCA (gRPC's load report format), and derives their weights."""
 
 from __future__ import annotations
 

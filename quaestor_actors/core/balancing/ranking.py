@@ -37,7 +37,7 @@ class Candidate:
     is_stale: bool = False
     """Whether the report is too old, so that the location's load is unknown. Its capacity still counts."""
     handed_out: int = 0
-    """The number of hand-outs since the last load report, which does not include their requests yet."""
+    """The number of clients sent to this location whose requests its last load report does not show yet."""
     last_handed_out_at: float | None = None
     """When the location was last handed out, in seconds of the caller's monotonic clock; None means never."""
 
@@ -287,9 +287,10 @@ class _RankingEntry:
     key: Key
     """The candidate's sort key for a host load of 0, which is enough to compare within one host."""
     heap_item_due_at: float
-    """The time of this entry's item in the heap of due updates, or infinity if it has none.
+    """The time at which this entry is scheduled to be ranked again, or infinity if it is not scheduled.
 
-    Most changes only postpone the time. Then the old item stays in the heap and is due too early.
+    Most changes only postpone the time that is really needed. The old item then stays in the heap, so this time may be
+    too early.
     """
 
 
@@ -343,9 +344,9 @@ class IncrementalRanking:
         self._heap_sequence_number = 0
 
     def pop_due_locations(self, *, now: float) -> list[Location]:
-        """Remove and return the locations whose ranking must be updated now.
+        """Return the locations that are due to be ranked again, and remove them from the schedule.
 
-        Each is returned once, until `update` gets it.
+        A location is not returned a second time before it has been passed to `update`.
         """
         found: list[Location] = []
         while self._update_time_heap and self._update_time_heap[0][0] <= now:
@@ -425,10 +426,10 @@ class IncrementalRanking:
 
 @dataclass(frozen=True, slots=True)
 class RankingCache:
-    """An immutable reference to a mutable `IncrementalRanking`, which successive views share.
+    """An immutable reference to a mutable `IncrementalRanking`, which successive `LiveView`s share.
 
-    A view can continue only with the order's current version. With any other version, or after a ranking has raised
-    half-way, it makes a new order. So the answers of a view depend on the view alone.
+    The cached ranking is reused only if nobody else has updated it since this reference was made. Otherwise, or if an
+    update has raised half-way, a new one is built. So a view's answers depend on that view alone.
     """
 
     order: IncrementalRanking | None = None
@@ -436,8 +437,8 @@ class RankingCache:
     outdated_locations: frozenset[Location] = frozenset()
     """The locations that have changed since the cached ranking was last updated.
 
-    `refresh_ranking` ranks them later. So a change costs no ranking, and a ranking that raises fails one request and
-    not the view.
+    `refresh_ranking` ranks them at the next request. So a change itself costs no sorting, and an exception in a ranking
+    fails only that request, not the update of the view.
     """
 
     def with_outdated_locations(self, locations: Collection[Location]) -> RankingCache:
@@ -454,7 +455,7 @@ class RankingCache:
         *,
         now: float,
     ) -> tuple[RankingCache, IncrementalRanking]:
-        """Return an order that is up to date, and the cache that refers to it.
+        """Bring the cached `IncrementalRanking` up to date, and return the new cache and that ranking.
 
         Args:
             ranking: Sorts the candidates.

@@ -1,9 +1,11 @@
 """Tracks the calls to each service, and reduces the share of members that fail or have just started.
 
-A server that counts its own calls reports them with its load. Clients report theirs, too: the SDK's channels, and the
-load reports of xDS. They are the only figures for other servers. They also add the failures that no method sees, such
-as a response that gRPC cannot encode. `core.balancing.ejection` judges them. A new member may also have a slow start.
-The state changes in place, because each load report brings calls.
+A server that counts its own calls reports the counts with its load. Clients report their calls too, through the SDK's
+channels or the load reports of xDS. Their counts are the only ones for servers that do not count. They also include
+failures that the server's methods never see, such as a response that gRPC cannot encode. From the counts,
+`core.balancing.ejection` decides which members to eject. A new member's share may grow in steps (slow start).
+
+The state changes in place, because each load report changes the counts.
 """
 
 from __future__ import annotations
@@ -133,9 +135,9 @@ class _ServiceTraffic:
     ejection_tracker: EjectionTracker[Location] = field(default_factory=EjectionTracker)
     shares: Mapping[Location, float] = field(default_factory=dict)
     load_independent_shares: Mapping[Location, float] = field(default_factory=dict)
-    """The shares of the members that are not ranked by their load.
+    """The shares of the members that get calls at random by their share, and not by their load.
 
-    They are the entries of `shares`, plus an even share for each member whose last calls have failed.
+    These are the members in `shares`, plus each member whose last calls have failed, with the normal share of 1.
     """
     slow_start_locations: set[Location] = field(default_factory=set)
     ejected_locations: set[Location] = field(default_factory=set)
@@ -149,11 +151,9 @@ class _ServiceTraffic:
 
 
 class TrafficTracker:
-    """The call statistics and shares of the members of all services.
+    """Tracks the calls to the members of all services, and computes each member's share of the calls.
 
-    Times are seconds of a monotonic clock.
-
-    Another thread may call the methods that change nothing, except `find_orca_weight`.
+    Times are seconds of a monotonic clock. Another thread may call the read-only methods, except `find_orca_weight`.
     """
 
     def __init__(self, find_spec: Callable[[ServiceKey], ServiceSpec]) -> None:
@@ -303,9 +303,10 @@ class TrafficTracker:
     def pick_fixed_share_member(
         self, service: ServiceKey, chance: Callable[[], float]
     ) -> tuple[Mapping[Location, float], Location | None]:
-        """Return the members with load-independent shares, and randomly pick the one for the next call.
+        """Draw by lot whether the next call goes to a member that is chosen by its share instead of its load.
 
-        The pick is None if the call goes to one of the other members.
+        Return the shares of all such members, and the drawn member. That is None if the call goes to one of the other
+        members.
         """
         found = self._services.get(service)
         if found is None or not (shares := found.load_independent_shares):
@@ -313,15 +314,15 @@ class TrafficTracker:
         return shares, pick_member_by_share(shares, others=max(0, len(found.members) - len(shares)), chance=chance())
 
     def get_error_stats(self, location: Location, *, now: float | None = None) -> MemberErrorStats:
-        """Return the error statistics of a member.
+        """Return the call counts, error rate and ejection of a member.
 
-        If `now` is given, calls from long ago give no error rate.
+        If `now` is given and the member's last calls were long ago, the error rate is None.
         """
         service, _ = self._find_member(location)
         return MemberErrorStats() if service is None else service.ejection_tracker.describe_member(location, now=now)
 
     def describe_departed(self, service: ServiceKey) -> CallCounts:
-        """Return the call counts of a service's recently removed members, at their last error rates."""
+        """Return the summed recent call counts of the members that were lately removed from a service."""
         return self._removed_member_calls.get(service, (0.0, CallCounts()))[1]
 
     def has_affinity(self, service: ServiceKey) -> bool:
@@ -331,7 +332,7 @@ class TrafficTracker:
     def counts_failures(self, location: Location) -> bool:
         """Return whether a member reports its own counts of answered and failed calls.
 
-        If so, the counts of the balancers differ only by what their clients add.
+        If so, all balancers have the same counts for it, except for further failures that their own clients report.
         """
         _, member = self._find_member(location)
         return member is not None and member.self_reported_calls is not None

@@ -1,11 +1,11 @@
 """Computes member weights from load reports, for clients that balance their calls by themselves.
 
-A member's weight is its request capacity times its speed: the requests that it ends while one of its slots is busy.
-So it does not depend on how many calls the member gets. Weights that followed the current load would swing with the
-queues, and each correction would overload other members.
+A member's weight is its request capacity times its speed. The speed is the number of completed requests divided by the
+time spent on them, so it does not depend on how many calls the member gets. Weights that followed the current load
+would oscillate, because each correction would overload other members.
 
-Equal members shall have exactly equal weights. So the steps are large, and a weight changes only when chance does not
-explain the difference.
+Equal members should have exactly equal weights. So weights change in large steps, and only when chance does not explain
+the difference in speed.
 """
 
 from __future__ import annotations
@@ -41,9 +41,9 @@ SPEED_HALF_LIFE_S = 30.0
 """
 
 WAITING_REQUEST_WEIGHT = 0.1
-"""How much a waiting request counts, relative to a running one.
+"""How much a queued request counts in measuring a member's speed, relative to a running one.
 
-At 0, all calls would keep coming to a full member that can do less at the same time than it says.
+With 0, a member that overstates its request capacity would keep getting all its calls while it is full.
 """
 
 
@@ -136,7 +136,7 @@ class MemberWeights:
 
 
 def _count_busy_slots(report: LoadReport) -> float:
-    """Return the number of the member's busy slots, plus a fraction of the requests that wait for one."""
+    """Return the number of requests that a member is working on, plus a fraction of those in its queue."""
     load = report.known_load_rate
     requests = report.current_requests if load is None else load * report.request_capacity
     in_work = min(requests, report.request_capacity)

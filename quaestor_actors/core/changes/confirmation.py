@@ -1,7 +1,7 @@
-"""Checks by digests whether a change plan is still the one that an operator has confirmed.
+"""Checks that a change plan is still the one that an operator has confirmed, by comparing digests.
 
-The digest of a plan has two parts, with a hyphen between them. The first stands for the new configuration alone. The
-digests of several hosts are joined with dots, in the order in which the hosts change.
+A plan's digest has two hashes, joined by a hyphen. The first covers only the new configuration; the second covers the
+old one and the actions. The digests of several hosts are joined with dots, in the order in which the hosts change.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from quaestor_actors.core.changes.plan import ChangePlan
 def compute_plan_digest(plan: ChangePlan) -> str:
     """Return the digest that identifies a change plan.
 
-    A host of an earlier version sends none, so the digest of its actions is used instead.
+    A plan from a host with an older quaestor has no digest, so one is computed from its actions.
     """
     return plan.digest or f"actions-{sha256(repr(plan.actions).encode()).hexdigest()[:12]}"
 
@@ -31,14 +31,15 @@ def split_digest(digest: str) -> list[str]:
 
 
 def is_same_configuration(plan: ChangePlan, other: ChangePlan) -> bool:
-    """Return whether two plans lead to the same files, secrets and release, as far as their hosts can tell."""
+    """Return whether two plans have digests that show the same new files, secrets and release."""
     return bool(plan.digest) and plan.digest.partition("-")[0] == other.digest.partition("-")[0]
 
 
 def explain_digest_mismatch(plan: ChangePlan, confirmed_digest: str) -> str:
     """Return why a plan does not match the digest that an operator has confirmed, or "" if it does.
 
-    A digest also confirms an empty plan for the same configuration: the cluster has begun that very change already.
+    A plan without actions matches if it is for the same configuration: the cluster has then already begun the confirmed
+    change.
     """
     current = compute_plan_digest(plan)
     if current.partition("-")[0] != confirmed_digest.partition("-")[0]:

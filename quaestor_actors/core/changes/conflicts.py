@@ -66,7 +66,7 @@ def map_fixed_ports(agents: Iterable[AgentSpec]) -> dict[str, int]:
 def _find_port_conflicts(before: Mapping[str, int], after: Mapping[str, int]) -> Iterator[MemberConflict]:
     """Yield a conflict for each old member whose port a new member needs.
 
-    Within an agent, members pass ports on without a conflict, unless they form a cycle.
+    It is no conflict if a port moves between two remaining members of the same agent, unless such moves form a cycle.
     """
     holders = {port: name for name, port in before.items() if after.get(name) != port}
     needs = {name: holders[port] for name, port in after.items() if port in holders and before.get(name) != port}

@@ -172,19 +172,18 @@ FIELD_LABELS: Final[Mapping[tuple[type, str], _FieldLabel | None]] = {
     **{(kind, "name"): None for kind in (HostSpec, ReceiverSpec, ActorSpec, ServiceSpec)},
     (Floating, "agent"): None,
 }
-"""The label under which plans show each specification field, or None for a hidden field.
+"""The label under which a plan shows each field of a spec class, or None if the field is hidden.
 
-The key is the class and the field's name. The fields that configuration keys fill come first.
-
-`release` and `folder` are no keys, but people know them: the directory behind a link, and the one with the
-configuration.
+The key is the class and the field's name. Most fields are labelled with the configuration key that sets them. `release`
+(the directory behind a link) and `folder` (the directory with the configuration) are not configuration keys, but users
+know these words.
 """
 
 
 def diff_specs(
     old: Any, new: Any, *, without: Container[str] = (), only: Container[str] | None = None
 ) -> tuple[ValueChange, ...]:
-    """Return the values that differ between two specifications of one class.
+    """Return the changed values between two spec objects of the same class, such as two `AgentSpec`s.
 
     Args:
         old: the previous one.
@@ -315,7 +314,7 @@ def _format_difference(before: str, after: str) -> str:
 def _abridge_equal_parts(before: str, after: str) -> tuple[str, str]:
     """Return two texts with their long common parts replaced by an ellipsis.
 
-    The name of an option stays before its value.
+    If the value of a command line option differs, the option's name is kept in front of it.
     """
     old, new = _TEXT_PART_PATTERN.findall(before), _TEXT_PART_PATTERN.findall(after)
     abridged = ["", ""]

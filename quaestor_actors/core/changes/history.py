@@ -1,4 +1,4 @@
-"""The configurations that a cluster has had: when each began, by whom, and with what result."""
+"""Defines the history of a cluster's configurations: when each was applied, by whom, and its outcome."""
 
 from __future__ import annotations
 
@@ -44,12 +44,13 @@ class HistoryEntry:
     judged_at: float | None = None
     """The time at which the configuration got its verdict, or None while it is on trial."""
     rolled_back_from_number: int | None = None
-    """The number of the configuration in the files, if an operator has rolled back from it to this one.
+    """The number of the configuration from which an operator has rolled back to this one, or None.
 
-    It is None if the files contain this configuration.
+    After such a rollback, the configuration files still contain that other configuration. None means that they contain
+    this one.
     """
     steps: tuple[ChangeStep, ...] | None = None
-    """The steps of the change before the commit, or None if version 0.2.0 wrote the entry."""
+    """The steps in which this configuration is rolled out, or None in entries from quaestor 0.2.0."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -79,7 +80,8 @@ class ConfigurationHistory:
     def entry_in_force(self) -> HistoryEntry | None:
         """The entry of the configuration that the cluster runs or has on trial, or None if there is none.
 
-        It follows from the results. So one written file changes both, and a kill leaves no contradiction.
+        It is not stored, but derived from the entries' outcomes. So writing one file changes both the outcome and the
+        entry in force, and a crash cannot leave them inconsistent.
         """
         latest = self.entries[-1] if self.entries else None
         return self.last_good_entry if latest is not None and latest.result in _REVERTED_OUTCOMES else latest

@@ -1,6 +1,6 @@
-"""Builds the specification that a cluster runs between the start of a change and its commit.
+"""Merges the old and the new configuration into the one that a cluster runs until a change is committed.
 
-It has everything that either configuration needs.
+The merged configuration has everything that either of the two needs.
 """
 
 from __future__ import annotations
@@ -13,11 +13,10 @@ from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec
 
 
 def build_interim_spec(new: ClusterSpec, change: ConfigurationChange | None) -> ClusterSpec:
-    """Return the specification that runs during a change: the old one plus the additions of the new one.
+    """Return the configuration to run during a change: the old one plus what the new one adds.
 
-    Parts of the new one that stop or replace anything else are not in it yet.
-
-    An agent has its new values here. Its supervisor gets the last good ones, too: see `core.agent.trial`.
+    Removals and other replacements wait for the commit. A changed agent already has its new settings here; its
+    supervisor also gets the last good ones (see `core.agent.trial`).
     """
     if change is None or (old := change.previous_spec) is None:
         return new
@@ -44,9 +43,9 @@ def index_by_type(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
 
 
 def changes_only_at_commit(old: AgentSpec | None, new: AgentSpec) -> bool:
-    """Return whether an agent changes only at the commit, without a trial.
+    """Return whether an agent gets its new settings only at the commit of a change, without a trial.
 
-    Jobs do so, because their next run may be a month away.
+    This applies to jobs, for example, because their next run may be a month away.
     """
     if new.job is not None or old is None:
         return new.job is not None

@@ -16,7 +16,7 @@ from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.tree.cluster_agents import ClusterAgents
 
 UnfinishedOneOffSteps = Mapping[str, tuple[AgentSpec, ...]]
-"""The specifications of each unfinished one-off step and of its dependencies, by the step's name."""
+"""For each one-off step that still runs, by name: its `AgentSpec` and those of its dependencies."""
 
 
 def find_unfinished_one_off_steps(

@@ -1,6 +1,7 @@
 """Tracks the agents that a change has removed, but whose processes may still run.
 
-A removed job finishes its run, and the data of a renamed agent has one user at a time.
+There are two reasons to track them. A removed job may finish its current run. And a renamed agent must not start under
+its new name while a process under its old name still uses the same data.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from quaestor_actors.core.tree.cluster_agents import ClusterAgents
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RemovedAgents:
-    """The agents that the root still tracks after a change has removed them."""
+    """The agents that were removed from the configuration, but whose processes may still be running."""
 
     jobs: tuple[AgentSpec, ...] = ()
     """The removed jobs, without their schedules."""
@@ -53,7 +54,7 @@ def update_removed_agents(
 
 
 def forget_finished_jobs(before: RemovedAgents, finished: Container[str]) -> RemovedAgents:
-    """Stop tracking the removed jobs that have finished, and will not run again."""
+    """Return the removed agents without the jobs whose last run has finished."""
     return replace(before, jobs=tuple(job for job in before.jobs if job.agent_type not in finished))
 
 

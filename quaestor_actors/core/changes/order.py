@@ -1,6 +1,7 @@
 """Orders the steps of a configuration change by the agents' dependencies and risk of downtime.
 
-One-off steps come first, then agents that lose nothing by a trial, then those that must stop.
+One-off steps come first, then agents that keep serving during their trial, then agents whose members must stop before
+they are replaced.
 """
 
 from __future__ import annotations
@@ -74,9 +75,9 @@ def collect_with_dependencies(graph: Mapping[str, list[str]], names: list[str]) 
 def _group_agents_by_risk(
     graph: Mapping[str, list[str]], ranks: Mapping[str, tuple[bool, TrialRisk]]
 ) -> Iterator[tuple[str, ...]]:
-    """Yield the agents in groups of equal rank, in dependency order and with the lowest risk first.
+    """Yield groups of agents that can change together, each group after the agents that it depends on.
 
-    Each group has the lowest rank among the agents whose dependencies are done.
+    Among the agents whose dependencies are done, those with the lowest value in `ranks` form the next group.
     """
     places = {name: place for place, name in enumerate(graph)}
     sorter = TopologicalSorter(graph)

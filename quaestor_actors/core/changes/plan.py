@@ -1,4 +1,4 @@
-"""The changes that a new specification makes in a running cluster, or why the cluster refuses it."""
+"""Lists the actions by which a running cluster gets to a new configuration, or says why it cannot."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _IMMUTABLE_SETTINGS: Final = {
 """The readable name of each setting that cannot change while the cluster runs, by field name."""
 
 CANARY_ACTION_SUBJECT: Final = "canary"
-"""The subject of the plan action that changes the number of canaries of the configuration on trial."""
+"""The `PlanAction.subject` of the action that changes how many members are canaries."""
 
 _MAX_LISTED_MEMBERS: Final = 3
 """The maximum number of members with the same change that a plan lists on separate lines."""
@@ -148,7 +148,7 @@ def _merge_member_actions(agent: str, group: Sequence[PlanAction]) -> PlanAction
 def list_removed_agents(
     old: ClusterSpec, new: ClusterSpec, previous: Iterable[AgentSpec] = ()
 ) -> tuple[AgentSpec, ...]:
-    """Return the agents that are no longer configured. Their members end whatever `clusterShutdownAction` says.
+    """Return the agents that are no longer configured, each with its shutdown action set to `KILL`.
 
     Args:
         old: the previous specification.
@@ -162,7 +162,7 @@ def list_removed_agents(
 
 
 def with_all_members_killed(spec: ClusterSpec) -> ClusterSpec:
-    """Return the specification in which every member ends with the cluster."""
+    """Return a copy of the spec in which all members are killed when the cluster shuts down."""
     agents = tuple(replace(each, shutdown_action=ShutdownAction.KILL) for each in spec.agents)
     return replace(spec, agents=agents)
 

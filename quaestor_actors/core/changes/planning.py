@@ -119,9 +119,9 @@ def plan_steps(
     is_rollback: bool = False,
     is_canary: bool = False,
 ) -> PlannedChange:
-    """Return the plan and its steps for a change from the last good specification to a new one.
+    """Return the plan and its steps for a change from the last good configuration to a new one.
 
-    `from_trial` has the actions from an unfinished change.
+    If another change is still unfinished, `from_trial` has the actions that lead from its configuration to the new one.
     """
     planner = _ChangePlanner(old, new, members, is_rollback=is_rollback)
     if is_canary and planner.conflicts:
@@ -134,9 +134,9 @@ def plan_steps(
 
 
 def plan_rollback(running: ClusterSpec, failed: ClusterSpec, good: ClusterSpec) -> ChangePlan:
-    """Return the plan that rolls back a failed or aborted change, in which all actions happen at once.
+    """Return the plan that rolls back a failed or aborted change. All its actions happen at once.
 
-    `running` is the specification that has run during the change.
+    `running` is the mix of the `good` and the `failed` configuration that has run during the change.
     """
     one_offs = failed.one_off_steps | good.one_off_steps
     processes = (
@@ -155,9 +155,9 @@ def plan_rollback(running: ClusterSpec, failed: ClusterSpec, good: ClusterSpec) 
 
 
 def _with_local_floating_members(spec: ClusterSpec, members: Mapping[str, RunningMember]) -> ClusterSpec:
-    """Return a specification in which the floating agents have the members that run on this host.
+    """Return a copy of the spec in which floating agents have only the members that run on this host.
 
-    Their fencing tokens do not matter for a plan.
+    The members get dummy fencing tokens, because tokens do not matter for a plan.
     """
 
     def with_local_members(agent: AgentSpec) -> AgentSpec:

@@ -1,7 +1,7 @@
 """Tracks the root actor's progress through the steps of a configuration change, up to the verdict.
 
-Nothing here is stored. Each agent keeps its stage in its state file, so a new root comes to the same step from their
-reports. Only the launcher commits a change, after it has written the verdict to the history.
+This progress is not saved. Each agent saves its own trial stage, so a restarted root finds the current step again from
+the agents' reports. Only the launcher commits a change, after it has written the verdict to the history.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ class ChangeProgress:
     started_step_count: int = 0
     """The number of the change's steps that have begun."""
     stage_by_agent: Mapping[str, TrialStage] = field(default_factory=lambda: MappingProxyType({}))
-    """The trial stage that each agent may reach, according to the steps that have begun."""
+    """How far each agent may go with the change, given the steps that have begun so far."""
     early_stopped_members: frozenset[str] = frozenset()
-    """The members that were stopped early by the steps that have begun."""
+    """The members that were stopped so far because other members need their ports or their data."""
     awaited_one_off_steps: tuple[str, ...] = ()
-    """One-off steps of an earlier change that have to end before the first step begins."""
+    """The one-off steps that still run for an earlier change. This change begins when they have ended."""
     is_finished: bool = False
     verdict: ChangeVerdict | None = None
 
@@ -64,7 +64,7 @@ class ChangeProgress:
 def sync_progress(
     before: ChangeProgress | None, change: ConfigurationChange | None, *, awaited_one_offs: tuple[str, ...]
 ) -> ChangeProgress | None:
-    """Return the progress for a change sent by the launcher, continued if it is the current change."""
+    """Return the progress of the change that the launcher has sent: new, or `before` if it is the same."""
     if change is None:
         return None
     if awaited_one_offs:
@@ -152,7 +152,7 @@ def _has_finished_stage(report: AgentReport | None, stage: TrialStage) -> bool:
 
 
 def _find_blocking_reasons(cluster: ClusterAgents, names: Iterable[str]) -> Iterator[str]:
-    """Yield the reasons why these agents cannot continue with a change until an operator acts."""
+    """Yield why these agents are stuck, such as a missing prerequisite or a halted dependency."""
     seen: set[str] = set()
     for name in names:
         if missing_prerequisite := cluster.agents[name].report.missing_prerequisite:

@@ -23,7 +23,7 @@ def find_emptied_file(before: Configuration, now: Configuration) -> str | None:
 def find_removed_files(before: Configuration, now: Configuration, *, has_balancer: bool) -> tuple[str, ...]:
     """Return the configuration files that have disappeared, although they would still be read.
 
-    A new release counts as complete, so no file of it is missing.
+    If a link now points to a new release, none is returned: a release counts as complete.
 
     Args:
         before: the configuration in force.

@@ -79,7 +79,7 @@ class ChangeStep:
     kind: ChangeStepKind
     agents: tuple[str, ...]
     released: tuple[str, ...] = ()
-    """The members that stop first, because the step's agents need their ports or their data."""
+    """The old members that must stop before this step, because its agents need their ports or data."""
 
 
 def describe_steps(steps: Sequence[ChangeStep]) -> tuple[str, ...]:
@@ -99,9 +99,9 @@ class ConfigurationChange:
     number: int
     """The number of the change in the history."""
     previous_spec: ClusterSpec | None
-    """The last good specification with its current scaling, or None if there is none.
+    """The last good configuration, with the current member counts, or None if there is none.
 
-    Without one, every member gets the new specification.
+    Without one, no rollback is possible, and every member gets the new configuration.
     """
     canary: Canary | None = None
     """The number of each agent's members that get the change as canaries, or None if all get it."""
@@ -113,7 +113,7 @@ class ConfigurationChange:
 def edit_previous_spec(
     change: ConfigurationChange | None, edit: Callable[[ClusterSpec], ClusterSpec]
 ) -> ConfigurationChange | None:
-    """Return the change with `edit` applied to its last good specification, if it has one."""
+    """Return a copy of the change in which the function `edit` has been applied to `previous_spec`."""
     return (
         change
         if change is None or change.previous_spec is None

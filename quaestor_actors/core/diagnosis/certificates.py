@@ -1,4 +1,4 @@
-"""The certificates that a cluster presents."""
+"""Lists the files of the TLS certificates that a cluster presents as a server or as a client."""
 
 from __future__ import annotations
 

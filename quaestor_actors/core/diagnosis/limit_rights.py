@@ -233,7 +233,7 @@ def list_configured_limits(spec: ClusterSpec) -> Iterator[tuple[AgentSpec, Cgrou
 def locate_limit_key(agent: AgentSpec, controller: CgroupController) -> str:
     """Return where an agent's CPU or memory limit is set in the configuration.
 
-    For a specification from Python, which has no file, it names the key and the agent.
+    If the configuration was built in Python and has no file, the text only names the key and the agent.
     """
     return dict(agent.limit_places).get(controller.config_key, f"{controller.config_key} of {agent.agent_type}")
 

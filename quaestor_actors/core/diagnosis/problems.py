@@ -12,7 +12,10 @@ from quaestor_actors.core.etcd import known_bugs
 from quaestor_actors.core.etcd.advice import ETCD_RELEASES_URL
 
 MAX_CLOCK_SKEW_S = 2.0
-"""The largest tolerated clock skew; more makes times in logs and leases misleading. etcd has whole seconds."""
+"""The maximum seconds by which this machine's clock may differ from etcd's without a warning.
+
+A larger difference makes times in logs and leases misleading. etcd reports its time only in whole seconds.
+"""
 
 _ETCD_BUGS = (
     (

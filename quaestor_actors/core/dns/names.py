@@ -87,17 +87,17 @@ def resolve_name(name: str, services: Iterable[ServiceKey]) -> ResolvedName:
 
 
 def format_dns_name_for_ip(address: IPv4Address | IPv6Address) -> str:
-    """Return the DNS name that encodes an IP address.
+    """Return the DNS name that encodes an IP address, such as `10-0-0-1.addr`.
 
-    The name resolves whatever is registered.
+    Such a name always resolves, whether or not a location is registered at that address.
     """
     return f"{re.sub('[.:]', '-', address.exploded)}.{_ADDRESS_LABEL}"
 
 
 def format_srv_target(address: IPv4Address | IPv6Address, port: int) -> str:
-    """Return the name by which SRV records refer to a server.
+    """Return the name by which SRV records refer to a server, made from its port and its IP address.
 
-    HAProxy uses no more than two of the servers that share a name.
+    The port makes the name unique, because HAProxy uses no more than two of the servers that share a name.
     """
     return f"{port}.{format_dns_name_for_ip(address)}"
 

@@ -1,6 +1,6 @@
-"""The advice that users get on installing or upgrading etcd.
+"""Builds the advice that users get on installing or upgrading etcd.
 
-It never names the extra `[etcd]`, because that is old, and for x86-64 only.
+It never recommends this package's pip extra `[etcd]`, because that etcd is old, and for x86-64 only.
 """
 
 from __future__ import annotations

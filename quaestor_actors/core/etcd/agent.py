@@ -1,6 +1,6 @@
-"""Reads the settings of a cluster's etcd from its `KeyValueStore` agent.
+"""Reads the settings of a cluster's etcd from `KeyValueStore`, the agent that describes that etcd.
 
-Each host has the agent, even one without etcd.
+The agent is in the configuration of every host, even of a host that runs no etcd process.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ def _is_managed_here(agent: AgentSpec) -> bool:
 
 
 def find_certificate_directory(agent: AgentSpec) -> str | None:
-    """Return the directory with the certificates of `clusterConfig.etcd`, or None for any other etcd."""
+    """Return the directory of the cookie-derived certificates of a managed etcd, or None for another etcd."""
     directory, found, rest = (agent.tls.client_certificate or "").rpartition(f"/{HOST_CERTIFICATE_FILE}")
     return directory if found and not rest else None
 

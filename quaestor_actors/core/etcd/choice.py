@@ -78,7 +78,7 @@ class EtcdDataDirectory:
     If the data are about to come from other hosts, it is the version of their cluster.
     """
     is_from_other_hosts: bool = False
-    """Whether the directory is empty, and will get its data and version from etcd on other hosts."""
+    """Whether the directory is still empty, and will be filled with the etcd data of other hosts."""
     approved_minor_versions: frozenset[Version] = frozenset()
     """The minor etcd versions to which the user has approved an upgrade."""
     last_start: LastEtcdStart | None = None
@@ -114,7 +114,7 @@ def choose_installed_etcd(programs: Sequence[EtcdProgram], data: EtcdDataDirecto
 def check_configured_etcd(program: EtcdProgram, data: EtcdDataDirectory) -> None:
     """Check that the etcd that the user has named may open a data directory.
 
-    To name another program is to ask for its version. A program that was upgraded in its place was not asked for.
+    Configuring another path counts as consent to an upgrade; a newer program at the same path does not.
 
     Raises:
         NoSuitableEtcdError: it may not.
@@ -134,8 +134,8 @@ def check_configured_etcd(program: EtcdProgram, data: EtcdDataDirectory) -> None
 def build_start_record(program: EtcdProgram, data: EtcdDataDirectory, *, configured_path: str | None) -> LastEtcdStart:
     """Return the record that tells later starts which etcd has opened a data directory.
 
-    The user's consent to an upgrade is not stored in it: if the new version does not start, the user removes the file
-    to go back.
+    A version that runs only because of the user's consent file is not recorded as allowed. So if that version does not
+    start, the user can go back by removing the consent file.
     """
     is_by_consent = program.minor_version in data.approved_minor_versions and bool(data.minor_version)
     return LastEtcdStart(
@@ -148,7 +148,7 @@ def build_start_record(program: EtcdProgram, data: EtcdDataDirectory, *, configu
 def _build_etcd_preference_key(program: EtcdProgram) -> tuple[bool, bool]:
     """Return a sort key that prefers a supported etcd version, and the system's etcd to the pip package's.
 
-    From 3.4 on, no version has a known bug that the package's 3.5.1 lacks.
+    The system's etcd is never the worse choice: the package's 3.5.1 has every known bug of the versions from 3.4 on.
     """
     return program.version < MIN_ETCD_VERSION, program.is_packaged
 

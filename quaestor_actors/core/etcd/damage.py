@@ -1,7 +1,7 @@
-"""Decides whether a host's etcd data are damaged, by comparing their hash with other hosts'.
+"""Decides whether a host's etcd data are damaged, by comparing their hash with that of other hosts.
 
-etcd itself compares them each hour, and then refuses all changes without saying which are damaged. Its check at the
-start finds nothing if a host was away while the others have compacted their history.
+etcd's own checks are not enough. Its hourly comparison makes it refuse all changes, without saying which host's data
+are damaged. Its check at the start finds nothing if the host was offline while the others compacted their history.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from enum import StrEnum
 from quaestor_actors.core.etcd.majority import compute_majority
 
 DataDigest = tuple[int, int]
-"""The hash of all data, and the revision up to which the history is compacted."""
+"""The hash of one etcd server's data, and the revision up to which its history is compacted."""
 
 
 class DataVerdict(StrEnum):

@@ -15,7 +15,10 @@ from quaestor_actors.core.etcd.known_bugs import STANDALONE_WORKAROUND_ARGUMENTS
 from quaestor_actors.core.location import join_address
 
 ETCD_VARIABLE_PREFIX: Final = "ETCD_"
-"""The prefix of environment variables that set flags. etcd refuses a flag that an argument sets, too."""
+"""The prefix of the environment variables that set etcd's flags.
+
+etcd refuses a flag that is set both by such a variable and by an argument.
+"""
 
 START_RECORD_FILE: Final = "started"
 """The name of the file that the keeper writes at each start, next to etcd's data."""

@@ -1,12 +1,12 @@
 """Decides whether a host's etcd starts with its existing data, founds a cluster, or joins one.
 
-Each host knows nothing but the addresses of all. An etcd that has lost its data must not continue under its old
-identity: it may have confirmed writes that it does not remember, and another one would take it for their witness.
+At first, a host knows only the addresses of all hosts. An etcd that has lost its data must not continue under its old
+identity: it may have confirmed writes that it no longer has, and the other members would still count on its copy.
 
-So each host without data has a *ticket*, a random text that lasts until its etcd has data. If all hosts answer, and
-none has data, they found a cluster. Its identity, and that of each member, comes from the tickets of all. A host that
-loses its data has another ticket, and thus cannot take its old place. It asks a host whose etcd serves to admit it as
-a new member.
+So each host without data has a random *bootstrap id* (or *ticket*), which lasts until its etcd has data. If all hosts
+answer, and none has data, they found a cluster. The ids of the cluster and of its members are derived from all
+bootstrap ids. A host that loses its data gets a new bootstrap id, so it cannot take its old place. It asks a host whose
+etcd serves to admit it as a new member.
 """
 
 from __future__ import annotations
@@ -44,9 +44,9 @@ class EtcdDiskState:
 
     status: DataStatus
     bootstrap_ticket: str = ""
-    """The random id of a host that has no etcd data yet, or "" if the host has data."""
+    """The random id that identifies this host until its etcd has data, or "" if it has data."""
     founder_tickets: Mapping[str, str] = field(default_factory=dict)
-    """The random id (ticket) of each host with which this one founds or has founded its etcd cluster.
+    """The random bootstrap id of each host with which this one founds or has founded its etcd cluster.
 
     It is empty if this host has joined an existing cluster.
     """
@@ -62,7 +62,7 @@ class EtcdDiskState:
 
     @property
     def has_data_or_ticket(self) -> bool:
-        """Whether the host has etcd data, or the random id (ticket) of a host that waits for data."""
+        """Whether the host has etcd data, or else has already drawn its random bootstrap id."""
         return self.status is not DataStatus.EMPTY or bool(self.bootstrap_ticket)
 
 
@@ -76,12 +76,12 @@ class HostReport:
     members: frozenset[str] | None = None
     """The ids of all members of the host's etcd cluster, or None if its etcd does not serve now.
 
-    They are the members that a majority knows.
+    The list is the one that a majority of these members has.
     """
     admitted_tickets: frozenset[str] = frozenset()
-    """The random ids (tickets) of the hosts that the reporting host has added to its etcd cluster.
+    """The random bootstrap ids of the hosts that the reporting host has added to its etcd cluster.
 
-    Its etcd may have no majority before they start.
+    They are reported because that etcd may have no majority until these hosts have started.
     """
     is_requester_a_member: bool = False
     """Whether the host that asked for this report is a member of the reporting host's etcd cluster.
@@ -158,7 +158,7 @@ class StartupAction(StrEnum):
     RECORD_FOUNDERS = "agree"
     """Record which hosts found the etcd cluster, and wait until the other hosts have done so, too.
 
-    A host may stop reporting when its etcd runs.
+    The wait is needed because a host may stop sending reports once its etcd runs.
     """
     FOUND = "found"
     """Start as one of the founders of a cluster."""
@@ -177,13 +177,13 @@ class StartupDecision:
     wait_reason: str = ""
     """Why the host waits, if it does."""
     founder_tickets: Mapping[str, str] = field(default_factory=dict)
-    """The random id (ticket) of each host that founds the etcd cluster, if this host is one of them."""
+    """The random bootstrap id of each host that founds the etcd cluster, if this host is one of them."""
     hosts_to_ask: tuple[str, ...] = ()
     """The hosts to ask for admission to the etcd cluster, in order until one answers."""
 
 
 def build_founding_token(founders: Mapping[str, str]) -> str:
-    """Return the text from which etcd derives the identities of a new cluster and its members."""
+    """Return the token from which etcd derives a new cluster's ids, made of its founders' random ids."""
     return " ".join(f"{address}={ticket}" for address, ticket in sorted(founders.items()))
 
 
@@ -287,7 +287,7 @@ def _decide_without_data(
 
 
 def has_etcd_data(report: HostReport | MissingReportReason) -> bool:
-    """Return whether a host has answered, and has etcd data with which it is about to serve."""
+    """Return whether another host has answered, and reports that its disk has etcd data."""
     return isinstance(report, HostReport) and report.disk.status is not DataStatus.EMPTY
 
 
@@ -327,7 +327,7 @@ def _may_founding_succeed(
 ) -> bool:
     """Return whether an etcd cluster that this host has begun to found may still get a leader.
 
-    All other hosts must have answered.
+    Call this only if `answers` has the reports of all other hosts.
     """
     if any(report.disk.status is DataStatus.MEMBER for report in answers.values()):
         return True

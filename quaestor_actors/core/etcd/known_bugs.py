@@ -39,8 +39,9 @@ def list_workaround_arguments(version: Version, *, is_attended: bool) -> tuple[s
     Most versions need none.
 
     The versions with `LOST_WRITE_BUG` record which change was made last before they make it. If the database is saved
-    in between, and the server killed then, the change is lost. With these arguments no timer saves the database, but
-    only the thread that makes changes, after one of them. The log has the changes since then, as always.
+    between these two steps, and the server is then killed, the change is lost. With these arguments no timer saves the
+    database, but only the thread that makes changes, after a complete change. Later changes are safe in etcd's log, as
+    always.
 
     Args:
         version: that of etcd.

@@ -13,12 +13,10 @@ Some damage shows only as crashes, but so does a bug.
 
 _INCONSISTENCY_MESSAGE: Final = "found data inconsistency with peers"
 _HASH_MISMATCH_PATTERN: Final = re.compile(r'"found different hash values from remote peer".*"remote-peer-id":"(\w+)"')
-"""The pattern of etcd's log lines that name a member with different data.
+"""The pattern of the etcd log line that names another member whose data differ from this member's.
 
-See `server/etcdserver/corrupt.go`.
-
-etcd exits with `_INCONSISTENCY_MESSAGE` if its data differ from those of any other member, whichever of them is
-damaged.
+After such lines etcd exits with `_INCONSISTENCY_MESSAGE`, no matter which of the members has the damaged data. See
+`server/etcdserver/corrupt.go` in etcd's source.
 """
 _DAMAGE_PATTERN: Final = re.compile(
     r'(?:^panic: |"level":"(?:fatal|panic)").*(?:tocommit\(\d+\) is out of range|crc mismatch|cannot be repaired'

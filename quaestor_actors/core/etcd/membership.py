@@ -63,7 +63,7 @@ def plan_admission(
     is_expected: bool,
     serving_ids: Collection[str] = (),
 ) -> AdmissionStep:
-    """Return the next change that lets a host without data into the cluster.
+    """Return which etcd member to remove or add next, so that a host without data can join the cluster.
 
     Args:
         members: the current members.
@@ -117,7 +117,7 @@ def should_remove_member(
 
 
 def needs_plaintext_peer_port(own: ListedEtcdMember, members: Collection[ListedEtcdMember], url: str) -> bool:
-    """Return whether an etcd member must listen without TLS, because its peers still have its `http:` URL."""
+    """Return whether an etcd member must listen without TLS, since its peers still use its `http:` URL."""
     return (
         len(members) > 1 and own.has_peer_url(url) and url.startswith("https:") and own.peer_urls[0].startswith("http:")
     )
@@ -156,12 +156,12 @@ def format_initial_cluster(members: Iterable[ListedEtcdMember], newcomer: str, n
 def find_better_etcd_leader(
     members: Iterable[ListedEtcdMember], own_url: str, leaders: Iterable[tuple[str, bool]]
 ) -> str:
-    """Return the id of an etcd member whose host has fewer group leaders than this one, or "" if none has.
+    """Return the id of the etcd member that should take over as etcd's leader, or "" if none should.
 
-    That member is to lead etcd instead of this host's.
+    It is a member whose host has fewer group leaders than this host.
 
-    If a host is lost with the leader of a group and with that of etcd, the next leader of the group waits for an
-    election in etcd, and then for the whole lease.
+    The reason: if one host has both a group's leader and etcd's leader, and is lost, the next leader of the group waits
+    for an election in etcd, and then for the whole lease.
 
     Args:
         members: those of etcd.

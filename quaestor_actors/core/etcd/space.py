@@ -23,16 +23,16 @@ MANAGED_ETCD_REMEDY: Final = "delete data, or raise its --quota-backend-bytes"
 quaestor compacts and defragments such an etcd, and clears its alarm.
 """
 BUILT_IN_ETCD_REMEDY: Final = "delete data of its shared states"
-"""The advice for a nearly full etcd of the peers daemon, whose quota cannot be raised.
+"""The advice for the user if the etcd that the peers daemon runs is nearly full.
 
-That etcd takes no arguments.
+It does not suggest a higher quota, because users cannot pass arguments to that etcd.
 """
 EXTERNAL_ETCD_REMEDY: Final = "compact and defragment it, or raise its --quota-backend-bytes"
 REFUSED_DELETE_REMEDY: Final = "if it refuses to delete, use `etcdctl del` (docs/etcd.md#a-full-etcd)"
-"""The remedy for an etcd that refuses deletions.
+"""The advice for the user if a full etcd even refuses to delete keys.
 
-While the file is above the quota, etcd 3.5.1 refuses even transactions without puts. A plain deletion has no
-conditions, so quaestor sends none: a late one would delete a newer value.
+While the file is above the quota, etcd 3.5.1 refuses all transactions, even those that only delete. quaestor itself
+deletes only in transactions, because an unconditional deletion that arrives late could remove a newer value.
 """
 ALARM_REMEDY: Final = "run `etcdctl alarm disarm`"
 

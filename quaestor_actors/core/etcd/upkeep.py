@@ -1,7 +1,7 @@
 """Decides how an etcd is kept small: when it compacts its history, defragments its file, and frees its memory.
 
-A follower that was cut off for some time continues from the last change that it knows. Without that change, it gets all
-current values anew.
+The history serves watchers: one that was cut off for some time continues from the last change that it knows. If that
+change has been compacted away, it gets all current values again.
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ from quaestor_actors.core.etcd.space import DEFAULT_QUOTA_BYTES
 MAX_HISTORY_REVISIONS: Final = 10_000
 """The maximum number of changes in the history."""
 MAX_HISTORY_BYTES: Final = 32_000_000
-"""The size in bytes of etcd's history at which all of it is compacted.
+"""The size in bytes at which etcd's history of old values is compacted completely.
 
-etcd reports only the total size, not that of each change.
+It cannot be cut to a smaller size, because etcd reports only the total size, not that of each change.
 """
 COMPACTION_BATCH_REVISIONS: Final = 50
-"""The number of changes that are compacted at once.
+"""The maximum number of etcd revisions that one compaction removes.
 
-Each may have 128 keys, and an etcd that deletes 10,000 of them saves its database, perhaps at a bad moment: see
-`list_workaround_arguments`.
+A revision may have 128 keys. A compaction that deletes 10,000 keys makes etcd save its database, perhaps at a moment at
+which that can lose a write: see `list_workaround_arguments`.
 """
 
 LOG_ENTRIES_PER_SNAPSHOT: Final = 500
@@ -46,14 +46,14 @@ UPKEEP_CHECK_INTERVAL_S: Final = 2.0
 BUSY_CHECK_INTERVAL_S: Final = 0.2
 """The seconds between two checks of etcd's database while it grows fast."""
 DEFRAGMENT_INTERVAL_S: Final = 600.0
-"""The seconds after which etcd's leader asks all members to defragment their files if needed.
+"""The seconds between two requests of etcd's leader that all members defragment their files if needed.
 
-The leader knows only its own file.
+The request is periodic because the leader knows only the size of its own file.
 """
 DEFRAGMENT_ATTEMPTS_IF_FULL: Final = 2
-"""The number of times that a full database is defragmented while nothing is written to it.
+"""The number of immediate attempts to defragment a full database, as long as nothing is written to it.
 
-The first time, the compaction may still be running.
+One is not enough, because the compaction may still be running during the first.
 """
 _USABLE_QUOTA_FRACTION: Final = 0.95
 _URGENT_DEFRAGMENT_FRACTION: Final = 0.6
@@ -88,12 +88,12 @@ class UpkeepRules:
     has_user_retention: bool = False
     """Whether the user has configured how much history etcd keeps.
 
-    The history is then compacted only to keep etcd from filling up.
+    If so, quaestor compacts the history only when etcd would otherwise fill up.
     """
     is_saved_by_daemon: bool = False
-    """Whether the peers daemon, and not etcd itself, triggers database saves and compactions.
+    """Whether the peers daemon, and not etcd itself, triggers etcd's database saves and compactions.
 
-    See `list_workaround_arguments`.
+    That avoids a bug by which some etcd versions lose writes: see `list_workaround_arguments`.
     """
 
     @property
@@ -110,9 +110,9 @@ class UpkeepState:
     compacted_revision: int = 0
     """The revision at which the history begins."""
     values_bytes: int | None = 0
-    """A lower bound of the database's size without history, or None right after a compaction.
+    """A lower bound of the bytes that etcd's current values take, without their history.
 
-    The next check then measures it.
+    It is None right after a compaction, until the next check measures it again.
     """
     written_bytes: int = 0
     written_since_index: int = 0
@@ -206,7 +206,8 @@ def _compute_busy_growth_threshold(rules: UpkeepRules) -> int:
 def _plan_compactions(state: UpkeepState, revision: int, rules: UpkeepRules, *, is_whole: bool) -> tuple[int, ...]:
     """Return the revisions at which to compact etcd's history now.
 
-    If the peers daemon triggers the saves, etcd is compacted after any change, so that it saves its file.
+    With `rules.is_saved_by_daemon`, there is a compaction whenever anything was written, because that makes etcd save
+    its database file.
     """
     if not rules.is_saved_by_daemon:
         return (revision,) if is_whole else ()
@@ -217,10 +218,10 @@ def _plan_compactions(state: UpkeepState, revision: int, rules: UpkeepRules, *, 
 
 
 def needs_defragmentation(status: EtcdStatus, rules: UpkeepRules, *, is_quiet: bool) -> bool:
-    """Return whether a server defragments its file now.
+    """Return whether an etcd server should defragment its database file now.
 
-    It answers nothing meanwhile. Before 3.5.6, one that is killed then may also apply its last changes twice. So it
-    waits for a quiet moment, unless the file comes near the quota.
+    The server answers no requests while it does. Before etcd 3.5.6, a server that is killed meanwhile may also apply
+    its last changes twice. So it waits for a moment without writes, unless the file comes near the quota.
     """
     free = status.size_bytes - status.used_bytes
     # `used_bytes` includes the pages of the last compaction until the next change, and a full etcd has none.
@@ -232,9 +233,11 @@ def needs_defragmentation(status: EtcdStatus, rules: UpkeepRules, *, is_quiet: b
 
 
 def can_skip_defragmenting_member(status: EtcdStatus, *, is_quiet: bool, is_running: bool) -> bool:
-    """Return whether defragmentation may move on from an etcd member that has not reported finishing.
+    """Return whether the next etcd member may defragment, although the previous one has not reported its end.
 
-    A member that runs may still be at work. If it is lost, a second one that pauses stops etcd: so would a full file.
+    If the previous member still runs, it may still be defragmenting, so the answer is no. If it is lost, the pause of a
+    second member stops the whole etcd. That is accepted if the file is full or still being written to, because a full
+    file would stop etcd too.
     """
     return not is_running and (status.is_full or not is_quiet)
 

@@ -1,15 +1,15 @@
 """Decides which hosts and floating members a cluster has, while the configurations of its hosts differ.
 
-Nothing in two configurations says which is newer: hosts number them separately, and their clocks may differ. But each
-host knows when its own changes. So it declares its hosts and floating agents in the store, and only the difference from
-its previous declaration changes the agreement. A host that has missed a change has no difference to bring.
+Nobody can tell which of two hosts' configurations is newer: hosts number them separately, and their clocks may differ.
+But each host knows when its own configuration changes. So each host *declares* its hosts and floating agents in etcd,
+and only the difference from its previous declaration changes the agreement. A host that has missed a change has no such
+difference, so it changes nothing.
 
-Hosts and agents are both *items* with a count: a listed host has 1, and an agent the number of its members.
-
-- A host lowers only a count that it has had itself.
-- A first declaration lowers nothing, and raises nothing that a change has set.
-- A declaration that some host has left behind is an old one, as after a rollback. It takes nothing from other hosts.
-- A count that no listed host has is replaced by their highest. So hosts with the same configuration get exactly that.
+Hosts and agents are both *items* with a count: 1 for a listed host, and the number of members for an agent. A host may
+lower only a count that it has declared itself. A host's first declaration lowers no count, and raises none that a
+change has set. A declaration that some host has already replaced is an old one, as after a rollback; it takes nothing
+away from other hosts. A count that no listed host declares is replaced by the highest one that they declare, so hosts
+with the same configuration get exactly that configuration.
 """
 
 from __future__ import annotations
@@ -66,14 +66,15 @@ class Agreement:
     """The hosts and floating members of a cluster. Treat mappings as read-only."""
 
     count_by_item: Mapping[str, int] = field(default_factory=dict)
-    """The agreed hosts and floating agents as one mapping: 1 per host, the member count per agent.
+    """The agreed count of each host (always 1) and of each floating agent (its number of members).
 
-    Items with the count 0 are left out.
+    The keys are `hosts/NAME` and `agents/NAME`. Counts of 0 are left out.
     """
     changed_items: frozenset[str] = frozenset()
-    """The hosts and agents whose agreed count was set by a configuration change.
+    """The hosts and agents whose agreed count was set by a change of some host's configuration.
 
-    The counts of the others come from a first declaration. Removed items stay here.
+    The other counts come from the first configuration that a host declared. A host or agent stays in this set after its
+    removal.
     """
     record_by_host: Mapping[str, HostRecord] = field(default_factory=dict)
     """The record of what each host's configuration has declared, by host.
@@ -191,7 +192,7 @@ def _apply_changed_declaration(
 def _reconcile_item_count(agreement: Agreement, item: str) -> Agreement:
     """Replace an agreed count that no host's configuration has by the highest configured one.
 
-    A host's vote for itself counts only if a change has listed it.
+    That a host lists itself counts only if a configuration change has added it to the agreement.
     """
     is_changed = item in agreement.changed_items
     voters = (each for name, each in agreement.declarations.items() if is_changed or item != _HOST_PREFIX + name)
@@ -218,9 +219,9 @@ def _compute_declaration_digest(declared: HostDeclaration) -> str:
 def list_floating_agents(agreement: Agreement, own: Iterable[Floating], placed_slots: Iterable[Slot]) -> list[Floating]:
     """Return the floating agents whose members the coordinator has to place on hosts.
 
-    They are the agreed agents, and those with placed members that are not known to be removed.
-
-    `spread` and `prefer` are those of `own`, or else of another host that has the agent.
+    They are the agents in the agreement, and any others that still have placed members that are not known to be
+    removed. The settings `spread` and `prefer` come from this host's configuration (`own`), or else from that of
+    another host.
     """
     counts = {
         item.removeprefix(_AGENT_PREFIX): count

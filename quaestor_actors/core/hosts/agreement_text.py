@@ -54,10 +54,10 @@ def _serialize_record(record: HostRecord) -> _HostRecordJson:
 
 @lru_cache(maxsize=2)
 def parse_agreement(text: str) -> Agreement:
-    """Return the agreement in a text of `format_agreement`. Fields of later versions are ignored.
+    """Parse an agreement from the JSON of `format_agreement`, ignoring the fields of later versions.
 
-    Any other text is an empty agreement. The hosts then declare their configurations anew, which removes nothing that
-    one of them has.
+    Invalid text gives an empty agreement. That is safe: the hosts then declare their configurations again, which
+    removes nothing that any of them has.
     """
     try:
         document: _AgreementJson = json.loads(text)

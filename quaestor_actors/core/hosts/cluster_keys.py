@@ -42,7 +42,7 @@ def build_agreement_key(cluster: str) -> str:
 
 
 def build_host_key(cluster: str, host: str) -> str:
-    """Return the key that shows that a host is online."""
+    """Return the etcd key that exists as long as a host is online."""
     return f"{build_cluster_prefix(cluster)}hosts/{escape_key_part(host)}"
 
 

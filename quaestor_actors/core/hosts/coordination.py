@@ -60,7 +60,10 @@ from quaestor_actors.core.store import (
 from quaestor_actors.core.store_requests import ChangeStore, RevokeLease, TransactionFailed, TransactionFinished
 
 _MAX_JOB_RECORDS_PER_WRITE = MAX_OPERATIONS // 3
-"""The maximum number of job records in one transaction. Each needs three conditions."""
+"""The maximum number of job records that one etcd transaction writes.
+
+etcd limits the number of conditions in a transaction, and each record needs three.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -116,9 +119,9 @@ class CoordinationState:
     The token grows with each move.
     """
     grant_number: int = 0
-    """The sequence number of the last `FloatingMemberGrant`, which tells the agents which floating members may run.
+    """The sequence number of the last `FloatingMemberGrant` that was sent to the agents.
 
-    It is greater than the numbers of all predecessors.
+    It is greater than any number that an earlier coordinator process on this host has used.
     """
     has_sent_grant: bool = False
     """Whether the agents were told at least once which floating members may run here, even if none may."""
@@ -249,10 +252,10 @@ def _find_own_claims(state: CoordinationState, rules: CoordinationRules) -> dict
 
 
 def read_stored_job_records(state: CoordinationState, rules: CoordinationRules) -> dict[Slot, JobRecord] | None:
-    """Return etcd's job records of the members that this host has claimed, or None if not known now.
+    """Return the stored history of each floating job that this host has claimed, or None if out of sync.
 
-    The watch delivers changes in their order. So a host that knows its claim knows everything that the host before it
-    has written, and that host can write nothing more.
+    The histories are complete: etcd's watch delivers changes in order, so a host that sees its own claim has also seen
+    all writes of the job's previous host, which can write nothing more.
     """
     if not state.is_synced_with_etcd:
         return None
@@ -377,7 +380,7 @@ def _handle_write_result(
 
 
 def _forget_own_claims(state: CoordinationState, rules: CoordinationRules) -> CoordinationState:
-    """Return the state without claims of this host, until they have been listed again."""
+    """Return the state without this host's claims on members, until they are read from etcd again."""
     own = {cluster_keys.build_claim_key(rules.cluster, slot) for slot in _find_own_claims(state, rules)}
     entries = {key: entry for key, entry in state.entries.items() if key not in own}
     # If members are still granted, this makes the next decision send an empty grant.

@@ -33,7 +33,7 @@ def _with_granted_agent_members(agent: AgentSpec, slots: Mapping[Slot, int]) -> 
 
 
 def build_reconfigured_event(agent: AgentSpec) -> MembersReconfigured:
-    """Return the event that gives an agent a new specification without a trial."""
+    """Return the event that tells an agent to apply new settings at once, without a trial."""
     ports = {name: agent.ports[number - 1] for name, number in agent.members.items()} if agent.ports else {}
     event = MembersReconfigured(configured_fingerprints=compute_launch_fingerprints(agent), ports=ports)
     if agent.floating is None or agent.step_digest:

@@ -1,7 +1,7 @@
-"""Runs a floating one-off step on this host under a claim, or uses the result of another host.
+"""Runs a floating one-off step on this host if the host has claimed it in etcd, or uses another host's result.
 
-Every host has the member, and `core.agent.one_off` treats it like that of any other step. Only its start differs: it
-waits until `core.hosts.step_claims` has answered.
+Every host has the step's member, and `core.agent.one_off` treats it like that of any other one-off step. The only
+difference is that its start waits until `core.hosts.step_claims` has decided which host runs it.
 """
 
 from __future__ import annotations
@@ -46,8 +46,8 @@ def decide_step_start(
 ) -> tuple[FloatingStep, Fact | None]:
     """Decide whether a floating one-off step starts its process here, waits, or uses another host's result.
 
-    Return the step's new state, and the fact to report instead of a start. The fact is None if the process starts, with
-    the step's token.
+    Return the step's new state, and the event that its member gets instead of a process. The event is None if the
+    process is to start here, with the step's fencing token.
 
     Args:
         step: the step so far.
@@ -77,9 +77,9 @@ def decide_step_start(
 def apply_events_to_step(
     step: FloatingStep, member: SupervisedMember, events: Iterable[Event], now: float, rules: MemberRules
 ) -> FloatingStep:
-    """Return the state of a floating one-off step after its agent's events.
+    """Return the step's state, updated for operators' restarts and process exits among its agent's events.
 
-    `member` is as it was before the events.
+    `member` is the state of the step's member before these events.
     """
     for event in events:
         match event:
@@ -107,9 +107,9 @@ def _build_step_result(
 
 
 def drop_unused_claim(step: FloatingStep, permit: StepClaimStatus, member: SupervisedMember | None) -> FloatingStep:
-    """Return the step's state without a pending request or claim that its member no longer needs.
+    """Return the step's state without a run request or an etcd claim that its member no longer needs.
 
-    Call this after all starts.
+    Call this after all pending starts have been decided, so that a claim that is about to be used is not dropped.
     """
     waits = member is not None and member.state is MemberState.STARTING and member.process is None
     if step.request is not None and not waits:

@@ -1,7 +1,7 @@
-"""The messages between the coordinator, the root and the agents about floating members.
+"""Defines the messages between the coordinator, the root and the agents about floating members.
 
-Every cluster loads these few classes. The decisions in `core.hosts.coordination` take 0.7 MB in each actor, and only
-several hosts need them.
+They are kept apart from `core.hosts.coordination` to save memory: every cluster loads these few classes, but that
+module takes 0.7 MB in each actor, and only clusters with several hosts need it.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ class LeaseTerm:
     ends_at: float
     """The time at which the lease ends, by this host's clock since boot.
 
-    To be safe, it is counted from before the request.
+    To be safe, the lease's lifetime is counted from the moment before the request to etcd was sent.
     """
 
 
@@ -38,9 +38,9 @@ class FloatingMemberGrant:
     token_by_member: Mapping[Slot, int]
     """The fencing token of each member that may run here."""
     step_digest_by_token: Mapping[int, str] = field(default_factory=dict)
-    """The specification digest of each claimed one-off step, by the fencing token of its claim.
+    """The digest of the settings with which each claimed one-off step runs, by its claim's fencing token.
 
-    It is empty while the content of etcd is unknown.
+    It is empty while this host's copy of the etcd keys is out of date.
     """
 
 
@@ -79,9 +79,9 @@ class StepRunRequest:
     digest: str
     """The digest of the specification to run: see `AgentSpec.step_digest`."""
     previous_digest: str = ""
-    """The digest of the step's specification before the current change, or "" if any success counts.
+    """The digest of the step's settings before the current change, or "" if there is none.
 
-    If it is set, only a success after the runs with that digest counts.
+    If it is set, only a successful run that came after the runs with these old settings satisfies the request.
     """
     is_rerun_forced: bool = False
     """Whether an operator wants another run, so that no earlier success counts."""
@@ -104,7 +104,7 @@ class OneOffStepNeeds:
     configured_steps: frozenset[Slot] = frozenset()
     """All floating one-off steps in this host's configuration.
 
-    They never run here because of a placement.
+    Unlike other floating members, they do not start here just because the coordinator has placed them here.
     """
     requests: Mapping[Slot, StepRunRequest] = field(default_factory=dict)
     results: Mapping[Slot, StepRunResult] = field(default_factory=dict)
@@ -125,7 +125,7 @@ class StepAnswer:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StepClaimStatus:
-    """The coordinator's message to a one-off step's supervisor: may it run here, or is there a result."""
+    """The message that tells a one-off step's supervisor whether to run it here, or how another run ended."""
 
     token: int | None = None
     """The fencing token with which the step may run on this host, or None if it must not run."""

@@ -25,14 +25,17 @@ ROOT_ADDRESS_CAPABILITY = "Quaestor Root"
 CLEAN_SHUTDOWN_CAPABILITY = "Quaestor Farewell"
 """The Thespian capability by which a host announces that it shuts down in an orderly way.
 
-The host sends it with its last greeting.
+The host adds it to the last announcement that it sends to the other hosts.
 """
 
 HOST_LEFT_REASON = "it has left"
 """The reason that is reported for a host that has shut down in an orderly way."""
 
 CONNECTION_REFUSED_CAPABILITY = "Quaestor Refusal"
-"""The pseudo-capability that says whether an absent host closes our connections without an answer."""
+"""The key of a flag that says whether an unreachable host closes our connections without an answer.
+
+The flag is passed among that host's Thespian capabilities, although it is not a real one.
+"""
 
 _CONNECTION_REFUSED_REASON = (
     "it closes this host's connections without an answer, as it does for another cookie, and for an address that its "

@@ -1,8 +1,8 @@
-"""The placement of floating members on hosts.
+"""Chooses the host on which each floating member runs.
 
 A floating agent has `count` members, numbered from 1, and each runs on one of several hosts. A member stays where it is
-as long as its host is present, and moves only to a host whose configuration has it. Its first place may be on any host,
-because a new configuration reaches the hosts one after the other.
+as long as its host is online, and moves only to a host whose configuration has it. A new member may be placed on any
+host, because a new configuration reaches the hosts one after the other.
 """
 
 from __future__ import annotations

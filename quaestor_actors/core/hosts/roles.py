@@ -1,6 +1,7 @@
-"""Decides which host coordinates, and where floating members are to run, by the agreement in the store.
+"""Plans the etcd writes by which a host announces itself, becomes the coordinator and places floating members.
 
-No host decides by its own configuration, which may be an old one: see `core.hosts.agreement`.
+A host does not decide by its own configuration, which may be outdated, but by the agreement of all hosts in etcd: see
+`core.hosts.agreement`.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ class PlacementPlanner:
         return bool(listed) and host not in listed
 
     def list_members_removed_by_others(self) -> list[Slot]:
-        """Return the floating members that this host configures, but that the agreement has removed."""
+        """Return the floating members that this host still configures, but other hosts' changes have removed."""
         agreement = self.agreement
         record = agreement.record_by_host.get(self.host)
         return (
@@ -58,7 +59,10 @@ class PlacementPlanner:
         )
 
     def is_step_a_member_elsewhere(self, step: Slot) -> bool:
-        """Return whether a one-off step of this host runs as an ordinary floating member on another host."""
+        """Return whether another host runs one of this host's one-off steps as an ordinary floating member.
+
+        That can happen while the configurations of the two hosts differ.
+        """
         agreement, claim = self.agreement, self.entries.get(cluster_keys.build_claim_key(self.cluster, step))
         own, holder = (
             agreement.record_by_host.get(self.host),
@@ -106,9 +110,9 @@ class PlacementPlanner:
         return [Delete(key=key) for key in mine], [HasLease(key=key, lease=lease) for key in mine]
 
     def plan_coordinator_writes(self, lease: int) -> ConditionalWrite | None:
-        """Return the etcd write that makes this host the coordinator, or that places members if it is.
+        """Return the etcd write that makes this host the coordinator, or, if it already is, that places members.
 
-        The host does not become the coordinator while a listed host is.
+        It does not take over from a coordinator that still belongs to the cluster according to the agreement.
         """
         key = cluster_keys.build_coordinator_key(self.cluster)
         if self.host not in self.online_hosts or self.host not in self.agreement.declarations:

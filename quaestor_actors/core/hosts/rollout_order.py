@@ -24,8 +24,8 @@ class HostRolloutPlan:
 def plan_host_rollout(requested_hosts: Iterable[str], hosts: Mapping[str, bool], *, own: str) -> HostRolloutPlan:
     """Return the hosts that get a configuration: those that an operator names, in that order, or all.
 
-    Among all hosts the operator's own one is first, and the others follow as the configuration lists them. A broken
-    configuration then fails where the operator can read files and logs, and goes no further. The others have no risk
+    With `all`, the operator's own host comes first, and the others follow as the configuration lists them. A broken
+    configuration then fails where the operator can read files and logs, and goes no further. No other host gets it
     until one host has served with it.
 
     Args:

@@ -1,10 +1,9 @@
-"""Decides which host runs a floating one-off step.
+"""Decides which host runs a floating one-off step: the first one that needs it and finds no result in etcd.
 
-It is the first host that needs the step, and finds no result in etcd.
-
-The coordinator does not place such a step, as its own configuration may be an older one. A host takes the claim and
-puts its run into the record in one transaction. So the record's revision is the run's fencing token until the result
-is written. A host that is lost loses its claim with its lease, and the next one that needs the step runs it.
+The coordinator does not choose the host, because its own configuration may be outdated. Instead, a host *claims* the
+step with an etcd key, and adds its run to the step's record in the same transaction. So the record's revision is the
+run's fencing token until the result is written. If the host is lost, its claim ends with its lease, and the next host
+that needs the step runs it.
 """
 
 from __future__ import annotations
@@ -20,7 +19,10 @@ from quaestor_actors.core.store import Condition, KeyValue, Operation, Put
 
 ConditionalWrite = tuple[list[Operation], list[Condition]]
 SeenStepRequests = Mapping[Slot, tuple[int, int]]
-"""The number of each one-off step's pending request, and of the last run that had ended before it."""
+"""Two numbers for each one-off step that this host waits for: that of its request, and that of a run.
+
+The run is the last one that had ended when the request was first seen.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,7 +34,7 @@ class OneOffStepClaims:
     host: str
 
     def record_new_run_requests(self, needs: OneOffStepNeeds, seen_requests: SeenStepRequests) -> SeenStepRequests:
-        """Return the last run that had ended when each pending step request was first seen."""
+        """Return `seen_requests`, updated with each new run request and the last run that ended before it."""
         recorded = {}
         for slot, request in needs.requests.items():
             is_new = slot not in seen_requests or seen_requests[slot][0] != request.number
@@ -60,9 +62,9 @@ class OneOffStepClaims:
         )
 
     def find_running_step_digest(self, slot: Slot, token: int) -> str | None:
-        """Return the specification digest of this host's unfinished run under a fencing token, or None.
+        """Return the digest of the settings of a step's unfinished run on this host, or None if there is none.
 
-        A run is unfinished until its result is in etcd.
+        The run must have the fencing token `token`. It counts as unfinished until its result is in etcd.
         """
         record = self.entries.get(cluster_keys.build_one_off_step_key(self.cluster, slot))
         if record is None or self._to_fencing_token(record.mod_revision) != token:
@@ -71,9 +73,10 @@ class OneOffStepClaims:
         return run.digest if run is not None and run.host == self.host else None
 
     def plan_result_write(self, needs: OneOffStepNeeds) -> ConditionalWrite | None:
-        """Return the etcd write that stores a step's result from this host, unless another run has begun.
+        """Return the etcd write that stores the result of a run on this host, unless another run has begun.
 
-        A success counts even without the claim. A failure does not: the host kills a run whose claim it loses.
+        A success is stored even if this host has lost its claim on the step. A failure is not, because the host itself
+        kills a run whose claim it loses.
         """
         for slot, result in sorted(needs.results.items()):
             claim = self.entries.get(cluster_keys.build_claim_key(self.cluster, slot))
@@ -88,7 +91,7 @@ class OneOffStepClaims:
     def plan_claim(
         self, needs: OneOffStepNeeds, seen_requests: SeenStepRequests, lease: int
     ) -> ConditionalWrite | None:
-        """Return the etcd write that claims a one-off step that this host needs, unless it is running."""
+        """Return the etcd write that reserves a needed one-off step for this host, if no host is running it."""
         for slot, request in sorted(needs.requests.items()):
             if self.answer_request(slot, request, seen_requests).outcome is not StepRunOutcome.RUNNING:
                 continue
@@ -105,9 +108,10 @@ class OneOffStepClaims:
         return None
 
     def _plan_placement_takeover(self, slot: Slot) -> ConditionalWrite | None:
-        """Return the etcd write that moves a step's placement here from the host that holds its claim.
+        """Return the etcd write that makes another host release a member that is a one-off step on this host.
 
-        On that host the step is still a plain floating agent, so the host would keep its claim.
+        In that host's configuration the member is still an ordinary floating member, so it keeps its claim as long as
+        the member is placed there. The write places the member on this host instead.
         """
         place, claim = (
             cluster_keys.build_placement_key(self.cluster, slot),

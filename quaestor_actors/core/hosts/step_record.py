@@ -1,7 +1,7 @@
-"""The record in etcd of a floating one-off step's successful, failed and current runs.
+"""Reads and updates the etcd record of a floating one-off step's successful, failed and current runs.
 
-Hosts have no common numbers for their configurations, and may get one days apart. So a run is known by the digest of
-what it was started with, and the record keeps the last successes.
+Hosts number their configurations separately, and may get the same one days apart. So a run is identified by the digest
+of the settings with which it was started, and the record keeps the latest successes.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from quaestor_actors.core.hosts.grants import StepAnswer, StepRunOutcome, StepRu
 
 RECORD_FORMAT_VERSION: Final = 1
 MAX_KEPT_SUCCESSES: Final = 100
-"""The number of successful runs that a step's record keeps.
+"""The number of successful runs that a one-off step's record keeps.
 
-It equals the number of configurations in a history.
+The configuration history keeps the same number of configurations.
 """
 MAX_KEPT_FAILURES: Final = 5
 MAX_ERROR_LENGTH: Final = 500
@@ -31,7 +31,10 @@ class StepRun:
     digest: str
     host: str
     outcome: StepRunOutcome = StepRunOutcome.RUNNING
-    """The outcome of the run. One that was lost with its host stays `running` until the next one begins."""
+    """The outcome of the run.
+
+    If its host was lost during the run, it stays `running` until the next run begins.
+    """
     error: str = ""
 
 
@@ -49,7 +52,7 @@ def begin_run(runs: StepRuns, digest: str, host: str) -> StepRuns:
 
 
 def end_run(runs: StepRuns, result: StepRunResult) -> StepRuns:
-    """Return a step's runs with the result recorded in the last run."""
+    """Return a one-off step's runs, with the last one marked as ended with this result."""
     return (*runs[:-1], replace(runs[-1], outcome=result.outcome, error=result.error[:MAX_ERROR_LENGTH]))
 
 

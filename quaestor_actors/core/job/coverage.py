@@ -1,8 +1,8 @@
-"""Tracks the periods in which a job's scheduled times were handled, so that no run happens twice.
+"""Remembers the time periods in which a job's scheduled runs were already handled, so that none happens twice.
 
-The latest handled time alone would do if clocks were only set back. But a clock that was wrong by years into the future
-would then keep the job from running until that year. So a leap of more than a day begins another period, and the time
-that it has left out stays open.
+Storing only the latest handled time would be enough if clocks were only ever set back. But a clock that was briefly
+years ahead would then keep the job from running until that year. So a jump forward by more than a day begins a new
+period, and the skipped time does not count as handled.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def find_end_of_handled_period(periods: HandledPeriods, now: float) -> float | N
 
 
 def extend_handled_periods(periods: HandledPeriods, now: float, *, first_open: float | None = None) -> HandledPeriods:
-    """Return the periods, extended so that all scheduled times until now count as handled.
+    """Return the periods, extended so that no run that was scheduled until `now` is due any more.
 
     Args:
         periods: the periods so far.

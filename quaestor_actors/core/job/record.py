@@ -80,7 +80,7 @@ class DueRun:
     """The scheduled time of the run, or None if an operator has requested it."""
     reason: str
     is_patient: bool = False
-    """Whether the run may start however late; otherwise it counts as missed after a minute."""
+    """Whether the run may start with any delay. If not, it counts as missed when it is a minute late."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -109,9 +109,10 @@ class JobHistory:
 
 
 def merge_restored_history(saved: JobHistory, current: JobHistory) -> JobHistory:
-    """Return a job's history after a restore: the backup's runs and pause, plus any current run.
+    """Return a job's history after a restore: the backup's runs and paused state, plus any current run.
 
-    The saved times do not count: those after the backup may have run, so none of them is missed, or runs again.
+    The record of which scheduled times were handled is not taken from the backup. Runs may have happened since the
+    backup, and they must neither count as missed nor run again.
     """
     current_run, why = current.current_run, "was running when the backup was taken"
     runs = [

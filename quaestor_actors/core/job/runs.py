@@ -77,7 +77,7 @@ class JobDecisionInputs:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobState:
-    """A job on this host."""
+    """The state of a job on this host: its history, its current run, and its next scheduled time."""
 
     history: JobHistory = field(default_factory=JobHistory)
     run_stored_in_etcd: JobRun | None = None
@@ -149,7 +149,7 @@ def is_operator_command(event: Event) -> bool:
 def _find_next_deadline(job: JobState, now: JobDecisionInputs, rules: JobRules) -> float | None:
     """Return the monotonic time at which a job must next be checked, or None if there is no deadline.
 
-    `now` must be that of the decision. With a later one, a deadline that has passed since would be lost.
+    `now` must be the time that `decide_job` has used. With a later time, a deadline between the two would be missed.
     """
     due, limit_s = job.history.due, rules.spec.max_run_s
     waits_s = [] if job.next_run_at is None else [CLOCK_CHECK_INTERVAL_S, job.next_run_at - now.wall_time]

@@ -56,7 +56,7 @@ class ConfigKey(Generic[ValueT_co]):
     default: ValueT_co
     """The value that applies if the key is missing.
 
-    A missing required key is reported by the checks, because they know its place.
+    A required key has a default too: its absence is reported by the validation, which knows the place in the file.
     """
     meaning: str
     """The key's description in Markdown, for the configuration reference and for editors.

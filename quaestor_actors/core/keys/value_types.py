@@ -1,6 +1,7 @@
-"""The types of the values of configuration keys.
+"""Defines the types of configuration values, with the annotations by which they are validated.
 
-A number has its `Bounds`. A type with a label has a rule of its own in `quaestor_actors.config.keys.value_rules`.
+A number is annotated with its `Bounds`. A type that is annotated with a text, such as "port", is checked by the rule of
+that name in `quaestor_actors.config.keys.value_rules`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Finds the line that names the error in the last output of a program: a pure function.
+"""Finds the line in a program's last output that names the error that ended it.
 
-Programs write it near the end, but often with a stack below or above it, a hint after it, or a shutdown message. An
-ordinary line below an error means that the program continued after it, so that error is not why it has ended.
+Programs write the error near the end, but often with a stack trace above or below it, or followed by a hint or a
+shutdown message. If an ordinary log line follows an error, the program has continued, so that error is not why it has
+ended. All functions are pure.
 """
 
 from __future__ import annotations

@@ -78,7 +78,7 @@ Nothing else can be done about such a process.
 RECYCLING_JITTER = 0.1
 """The fraction by which the recycling interval varies at random.
 
-The original does the same.
+quaestor-mini-cluster, the C# program that this project derives from, varies it too.
 """
 
 _SIGTERM_REASON = "killed by SIGTERM"
@@ -260,9 +260,9 @@ def _on_port_held(member: SupervisedMember, fact: PortHeldByMember, now: float, 
 
 
 def _defer_start(member: SupervisedMember, fact: StartDeferred, now: float, rules: MemberRules) -> SupervisedMember:
-    """Return a starting member marked as waiting before its process can be spawned.
+    """Return a starting member, updated to wait (for a port, for example) before its process is spawned.
 
-    Its time limits start again whenever it waits for something else.
+    Its startup deadline is counted anew whenever the reason for waiting changes.
     """
     if member.state is not MemberState.STARTING or not _awaits_process(member, fact.incarnation):
         return member
@@ -284,7 +284,7 @@ def _on_spawn_failed(
 def _on_cpu_wait_measured(member: SupervisedMember, fact: CpuWaitMeasured, rules: MemberRules) -> SupervisedMember:
     """Extend a starting member's deadline by the time that it has waited for a CPU.
 
-    A hundred members may start at the same moment.
+    A hundred members may start at the same moment, and must not time out because they slow each other down.
     """
     if member.state is not MemberState.STARTING or fact.incarnation != member.incarnation or member.deadline is None:
         return member
@@ -331,7 +331,8 @@ def _enter_serving(
 def _compute_serving_deadline(member: SupervisedMember, rules: MemberRules) -> float | None:
     """Return the next time at which a serving member must be checked, or None if there is none.
 
-    By then its failures are reset, or its process is too old, or it was busy for too long.
+    It is the earliest of three times: when its failure counts are reset, when its process is due for recycling, and
+    when it has been busy for too long.
     """
     stable_at = member.since + rules.backoff.stable_s if member.consecutive_failures else None
     # A time that passed while the member did not serve takes effect at once.
@@ -399,7 +400,7 @@ def _on_drain_requested(
 def _enter_drained(member: SupervisedMember, reason: str, now: float, rules: MemberRules) -> MemberTransition:
     """Move a member to the drained state, and remove it from discovery.
 
-    Its reason will tell the operator when its requests have finished.
+    The member is also watched for idleness, so that its `reason` can tell the operator when its requests have finished.
     """
     drained = _enter_state(member, MemberState.DRAINED, reason, now, None)
     drained = replace(drained, idle_watched=True, deadline=_compute_serving_deadline(drained, rules))
@@ -863,11 +864,11 @@ def _on_deadline_passed(
 def resume_member(
     member: SupervisedMember, *, is_alive: bool, now: float, rules: MemberRules, random_draw: float
 ) -> MemberTransition:
-    """Resume supervising a member after its supervisor has died.
+    """Resume supervising a member in a new supervisor, after the previous supervisor has died.
 
     Return the member, and the effects that bring its process in line with its state.
 
-    The predecessor may have performed any of these effects already.
+    The previous supervisor may have performed any of these effects already.
 
     Args:
         member: its state, as the predecessor wrote it down.

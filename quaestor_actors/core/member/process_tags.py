@@ -1,9 +1,9 @@
 """Distinguishes the main process of a member from the processes that it has started.
 
-Each member has an environment tag. Everything that it starts inherits that tag: Jupyter's kernels, Airflow's tasks,
+Each member has an environment tag, but everything that it starts inherits that tag: Jupyter's kernels, Airflow's tasks,
 programs under `setsid`. Such a process may have a session of its own, and may outlive the member. So each member also
-has an rlimit tag, a number that names the member's own process. Its children inherit the rlimit tag, too, but in them
-it names another process.
+has an rlimit tag, a number that encodes the pid of its main process. Children inherit that number too, but it does not
+match their own pids.
 """
 
 from __future__ import annotations
@@ -69,13 +69,11 @@ class TaggedProcess:
 
 
 def select_member_processes(processes: Iterable[TaggedProcess]) -> list[TaggedProcess]:
-    """Return the main processes of members among tagged processes, the oldest first.
+    """Return the processes that a supervisor has started (not their children), the oldest first.
 
-    They are the processes that a supervisor has started.
-
-    If no process with an environment tag has an rlimit tag, the oldest one counts as the member. There is one
-    exception: a later process of that member runs another program. Then the member has ended, and this process is one
-    that it left behind.
+    They are recognised by their rlimit tags. If none of the processes with the same environment tag has an rlimit tag,
+    the oldest of them counts as the member. The exception is when a later incarnation of that member runs a different
+    command: then the oldest process is only a child that an ended incarnation has left behind.
     """
     by_age = sorted(processes, key=lambda each: (each.process.start_ticks, each.process.pid))
     rlimit_tagged = {each.environment_tag for each in by_age if each.has_rlimit_tag}
@@ -98,9 +96,9 @@ def select_member_processes(processes: Iterable[TaggedProcess]) -> list[TaggedPr
 
 
 def parse_agent_and_member(environment_tag: str) -> tuple[str, str]:
-    """Return the agent and member names from a process's environment tag, or "" twice for a foreign tag.
+    """Return the agent name and the member name in a process's environment tag.
 
-    The tag may contain spaces.
+    Both are "" if the tag does not have the form that a supervisor writes. The names may contain spaces.
     """
     # The agent's state file, the member, its incarnation and its port.
     parts = re.fullmatch(r"([^/]+)\.json (\1/[0-9]+) [0-9]+ [0-9]+", environment_tag, re.DOTALL)

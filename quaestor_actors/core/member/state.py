@@ -1,7 +1,7 @@
-"""The state of a member, the facts that change it, and the effects that follow.
+"""Defines the state of a member, the events that change it, and the effects that follow.
 
-`core.member.lifecycle` decides with them. State files hold the fields of `SupervisedMember` and the values of the
-enumerations.
+The state machine that uses these types is `core.member.lifecycle`. A `SupervisedMember` and the values of the
+enumerations are saved in state files.
 """
 
 from __future__ import annotations
@@ -74,9 +74,9 @@ class MemberRules:
     settle_time_s: float = 0.0
     """How long the first member with a changed specification must serve before the others follow."""
     balancer_offer_timeout_s: float | None = None
-    """The maximum seconds to wait until the balancers offer a new process, or None if they are not asked.
+    """The maximum seconds to wait until the balancers offer a new process, or None for no waiting.
 
-    They are not asked if no balancer gets these members.
+    It is None if the members are not published to any balancer.
     """
     is_job: bool = False
     """Whether the agent is a job, whose member starts only when a run is due.
@@ -89,7 +89,7 @@ class MemberRules:
     See `core.agent.one_off`.
     """
     max_run_s: float = 3600.0
-    """How long a one-off step may run during a change."""
+    """The maximum seconds for which a one-off step may run during a configuration change."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -120,9 +120,9 @@ class SupervisedMember:
     is_restart_planned: bool = False
     """Whether the current process is replaced on purpose, so that its end is no failure."""
     is_stop_forced: bool = False
-    """Whether the member's stop is forced, so that its process is killed without the stop signal.
+    """Whether the member's process is to be killed at once, without the stop signal.
 
-    That also applies to a process that is not known yet.
+    If the process is still being spawned, it is killed as soon as it exists.
     """
     afterwards: MemberState = MemberState.STOPPED
     """The state after a stop without a restart: `stopped`, or `failed` if the agent gave up."""
@@ -132,7 +132,7 @@ class SupervisedMember:
     Later processes of the member stay drained.
     """
     completed: bool = False
-    """Whether the last process ended by itself and normally, and is not restarted."""
+    """Whether the member has finished its work: its process exited normally, and is not restarted."""
     cause: str = ""
     """Why the last process ended unexpectedly."""
     failed_at: float | None = None
@@ -155,7 +155,7 @@ class SupervisedMember:
     It is also None if the member does not serve.
     """
     is_check_pending: bool = False
-    """Whether a new health check was requested after the last result was acted on."""
+    """Whether the supervisor has requested another health check, and still waits for its result."""
     deadline: float | None = None
     """The time at which the member's current state times out, or None if it does not.
 
@@ -164,7 +164,7 @@ class SupervisedMember:
     recycle_at: float | None = None
     """When the current process is old enough to be replaced."""
     due: str | None = None
-    """The reason why the process will be recycled as soon as it is idle, or None if it is not due."""
+    """The reason for recycling the process as soon as it is idle, or None if no recycling is due."""
     idle_watched: bool = False
     """Whether the supervisor has asked to be told when the current process becomes idle.
 
@@ -180,7 +180,7 @@ class SupervisedMember:
 
     @property
     def is_stopped_by_operator(self) -> bool:
-        """Whether the member was told to stop, and has neither done its work nor failed."""
+        """Whether an operator has stopped the member, as opposed to its having completed or failed."""
         has_ended_itself = self.completed or self.has_failed_run
         return (
             self.configured and not self.should_run and self.afterwards is MemberState.STOPPED and not has_ended_itself
@@ -201,7 +201,10 @@ class SupervisedMember:
 
     @property
     def pid(self) -> int | None:
-        """The pid of the member's process, or None if it has none or a foreign one does not serve yet."""
+        """The pid of the member's process, or None if it has none.
+
+        It is also None for a process that was only found on the member's port, until that passes the health check.
+        """
         is_unverified = self.has_foreign_process and self.state is MemberState.STARTING
         return None if self.process is None or is_unverified else self.process.pid
 
@@ -232,7 +235,7 @@ TERMINAL_STATES = frozenset({MemberState.STOPPED, MemberState.FAILED})
 """The states that a member leaves only through an operator or a new configuration."""
 
 
-# Facts
+# Events
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -366,7 +369,7 @@ class ProcessExited:
     output: str = ""
     """The last line of the process's output."""
     leftover_process: str = ""
-    """A description of a child process that is still running, and that cannot count as the member."""
+    """A description of a child that keeps running after the process has exited (a daemon), or ""."""
     code: int | None = None
     """The exit code of the process, or None if it is unknown.
 
@@ -477,9 +480,9 @@ class EndOrphans:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PromoteSuccessor:
-    """The effect that makes a member's successor its main process.
+    """The effect that lets a member's new process (its successor) take the place of the old one.
 
-    The previous process is its second process until it ends.
+    The old process is kept in `AgentState.successors` until it has ended.
     """
 
     member_id: str
@@ -564,6 +567,6 @@ Effect = (
     | DeregisterMember
 )
 AgentNotice = MemberRestartDue | MemberGaveUp | MemberDone
-"""What a member's state machine reports to that of its agent."""
+"""A notice by which a member's state machine tells its agent's that the member has ended."""
 
 MemberTransition = tuple[SupervisedMember, tuple[Effect | AgentNotice, ...]]

@@ -81,7 +81,7 @@ def build_telemetry_variables(
 def strip_member_attributes(environment: Mapping[str, str]) -> Mapping[str, str]:
     """Return an environment without the OpenTelemetry attributes that identify a member.
 
-    That member may be one that has launched this cluster.
+    This cluster may have inherited such attributes, if it was launched by a member of another cluster.
     """
     items = environment.get(OTEL_ATTRIBUTES_VARIABLE, "").split(",")
     if not any(item.startswith(f"{_MEMBER_ATTRIBUTE}=") for item in items):

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class HistogramBuckets:
-    """The upper bounds of a histogram, in seconds, ascending. One more bucket holds longer durations."""
+    """The bucket bounds of a latency histogram in seconds, ascending. One more bucket holds longer durations."""
 
     bounds_s: tuple[float, ...]
 
@@ -52,9 +52,9 @@ They range from an idle service on the same machine to beyond the usual deadline
 DISCOVER_LATENCY_BUCKETS = HistogramBuckets(
     (0.00005, 0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.1, 0.5, 1.0)
 )
-"""The histogram buckets for the time that the balancer takes to answer.
+"""The histogram buckets for the time that the balancer takes to answer a discovery request.
 
-An answer takes as long as an empty call, except for the first ones after the balancer's start.
+An answer takes as long as a gRPC call that does nothing. Only the first answers after a start take longer.
 """
 
 COUNTER_FILE_SUFFIX = ".tally"

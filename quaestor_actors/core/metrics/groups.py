@@ -99,9 +99,9 @@ def _build_etcd_space_families(stores: list[DaemonEtcdSnapshot]) -> Iterator[Met
 
 
 def _list_etcd_hosts(store: DaemonEtcdSnapshot) -> list[EtcdHostSnapshot]:
-    """Return the hosts that run an etcd together, with this host first.
+    """Return the hosts that run this etcd together, from a peers daemon's snapshot, with this host first.
 
-    The list is empty for a daemon of an earlier version.
+    The list is empty if the daemon is from an older quaestor version, whose snapshot has no hosts.
     """
     return list(store.get("hosts", ()))
 

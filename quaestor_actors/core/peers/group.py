@@ -1,4 +1,4 @@
-"""The members of a group and its leader, as the store has them."""
+"""Tracks a group's members and leader by applying the changes of the group's etcd keys."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ T = TypeVar("T")
 HOST_LOST_REASON = "its host, or the connection from there to etcd, was lost"
 """The reason that is given when a membership or term ends and no peers daemon has reported why."""
 RESTORE_CANDIDATE_NAME = "quaestor restore"
-"""The candidate name under which `quaestor restore` takes part in a group's leader election."""
+"""The name under which the command `quaestor restore` runs for leader of a group.
+
+While the command leads, no member does, so it can write the backup undisturbed.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

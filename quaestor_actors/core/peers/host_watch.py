@@ -1,4 +1,4 @@
-"""Decides from repeated checks which hosts of a shared etcd are lost."""
+"""Tracks the hosts that run one etcd together, and declares a host lost when it misses several checks."""
 
 from __future__ import annotations
 

@@ -10,21 +10,21 @@ from quaestor_actors.core.registry.location_key import escape_key_part, unescape
 from quaestor_actors.core.store import KeyValue
 
 PREFIX = "quaestor/peers/"
-"""The prefix of the keys that each peers daemon watches."""
+"""The prefix of the etcd keys for the membership and elections of groups. Each peers daemon watches it."""
 REVISION_OFFSET_KEY = f"{PREFIX}/offset"
 """The etcd key of the offset that is added to all groups' fencing tokens and state revisions.
 
 See `core.revision_offset`.
 """
 RESTORING_KEY = f"{PREFIX}/restoring"
-"""The etcd key that exists while a backup is being restored, and blocks writes to shared states.
+"""The etcd key that exists while `quaestor restore` writes a backup into etcd.
 
-The key is under the lease of the restore command.
+While it exists, members cannot write to their groups' shared states. It is under the command's lease.
 """
 VALUES_PREFIX = "quaestor/values/"
-"""The prefix of the keys that hold the values of groups and of shared states."""
+"""The prefix of the etcd keys for the data that applications store in a group or in its shared states."""
 BACKUP_SOURCES_PREFIX = f"{VALUES_PREFIX}//sources/"
-"""The prefix of the keys that tell a backup which etcd data it was taken from."""
+"""The prefix of the etcd keys that hold random IDs, by which a backup names the data set it came from."""
 
 
 class GroupKeyKind(StrEnum):
@@ -53,7 +53,7 @@ class GroupKey(NamedTuple):
 
 
 class ValueName(NamedTuple):
-    """The name of a value that belongs to a group, or to one of its shared states."""
+    """The parsed etcd key of one value that an application stores in a group, or in a group's shared state."""
 
     group: str
     state: str
@@ -101,12 +101,15 @@ def build_value_key(group: str, key: str) -> str:
 
 
 def build_state_prefix(group: str, state: str) -> str:
-    """Return the prefix of the keys of a shared state. No value of a group begins like this."""
+    """Return the etcd key prefix of one shared state, which is a named key-value map of a group.
+
+    The keys of the values that belong to the group itself never begin with this prefix.
+    """
     return f"{VALUES_PREFIX}/{escape_key_part(group)}/{escape_key_part(state)}/"
 
 
 def build_write_slot_prefix(lease: int, daemon: str) -> str:
-    """Return the prefix of a daemon's slots, the keys that it changes with each write of a shared state.
+    """Return the prefix of a peers daemon's guard keys, which make a retried etcd write apply only once.
 
     Args:
         lease: the daemon's lease.
@@ -116,9 +119,9 @@ def build_write_slot_prefix(lease: int, daemon: str) -> str:
 
 
 def build_backup_source_key(cluster: str, group: str) -> str:
-    """Return the etcd key that identifies the data from which backups are taken.
+    """Return the etcd key of the random ID by which a backup names the data set that it came from.
 
-    There is one for a cluster, one for each group, and one for all groups.
+    There is one such key for a cluster, one for each group, and one for all groups together.
     """
     return f"{BACKUP_SOURCES_PREFIX}{escape_key_part(cluster)}/{escape_key_part(group)}"
 
@@ -135,7 +138,7 @@ def parse_group_key(key: str) -> GroupKey | None:
 
 
 def parse_value_key(path: str) -> ValueName | None:
-    """Parse an etcd key into a `ValueName`, or return None if it is not the key of a value."""
+    """Parse the etcd key of a value that an application stores in a group, or return None for any other key."""
     match path.removeprefix(VALUES_PREFIX).split("/", 3):
         case ["", group, state, key]:
             found = ValueName(intern(unescape_key_part(group)), intern(unescape_key_part(state)), key)

@@ -48,9 +48,11 @@ def find_candidate(group: GroupState, identifier: str) -> KeyValue | None:
 
 
 def list_candidates_ahead(group: GroupState, identifier: str) -> list[KeyValue]:
-    """Return the election candidates, other than the leader, that are in line before the given member.
+    """Return the members, other than the leader, that would be elected before the given member.
 
-    Other programs in the election are not among them: they would take the loss of their key for the win.
+    Other programs that use etcd's election are left out. A hand-over deletes the returned keys, and such a program
+
+    would conclude from the deletion that it has won.
     """
     target = find_candidate(group, identifier)
     if target is None:

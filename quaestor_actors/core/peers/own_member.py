@@ -1,4 +1,4 @@
-"""Manages one member that joined at this daemon: the messages to it, and the changes of its keys."""
+"""Decides which messages a peers daemon sends to one of its members, and when it updates that member's keys."""
 
 from __future__ import annotations
 

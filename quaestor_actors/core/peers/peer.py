@@ -1,4 +1,4 @@
-"""The record of a group member, and its encoding for the store and for the peers daemon's messages."""
+"""Defines the record of a group member, and converts it to and from JSON for etcd and for other members."""
 
 from __future__ import annotations
 

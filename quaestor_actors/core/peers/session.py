@@ -1,19 +1,24 @@
-"""Decides, for one peers daemon and one etcd, who has joined, who leads, and until when.
+"""Decides, for one peers daemon and one etcd, which processes are group members, which lead, and until when.
 
-The daemon holds one lease. Under it are the keys of all members that joined through the daemon. When a member's process
-ends, the daemon deletes its keys at once. When the host is lost, the lease ends, and all its keys vanish.
+The daemon keeps the keys of all its members under one etcd lease. When a member's process ends, the daemon deletes
 
-A member is never told that it leads without a time at which this ends by itself: before the daemon's lease can end for
-others, and before the daemon gives up a member that is silent. Until that time, the daemon deletes the key with which a
-member leads only if the member's process has ended, or has confirmed that it stopped leading. So no two members can
-believe at the same time that they lead, whatever hangs or is lost.
+its keys at once. When the host is lost, the lease expires, and all its keys vanish.
 
-Each request to the store has the facts on which it was decided as conditions. A request that takes effect late, or
-whose outcome is unknown, therefore does no harm. If it leaves a key without a member here, the daemon adopts it like
-those of its predecessor: as a member without a connection, whose process it looks up.
+Two members never believe at the same time that they lead, whatever hangs or is lost. A leader is always given an
 
-A daemon that continues with the lease of its predecessor first writes a key of its own, on which all changes depend.
-From then on, no request of the predecessor can take effect, and the daemon begins to answer the members.
+expiry time, which comes before the lease can expire and before the daemon gives up on a silent member. Before that
+
+time, the daemon deletes the leader's election key only if its process has ended or it has confirmed that it stopped.
+
+Each etcd transaction is conditional on the facts from which it was planned. So it does no harm if it takes effect
+
+late, or if its outcome is unknown. If it leaves the key of an unknown member behind, the daemon tracks that member
+
+without a connection and watches its process, as it does for the members of a previous daemon.
+
+A restarted daemon keeps the previous daemon's lease. It first writes a key of its own, on which all transactions are
+
+conditional. From then on the previous daemon's requests cannot take effect, and the new one answers the members.
 """
 
 from __future__ import annotations

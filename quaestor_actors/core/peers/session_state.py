@@ -80,10 +80,11 @@ class LocalMember:
     stop_reason: str = ""
     """The reason why the member was asked to stop leading, or empty if it was not asked."""
     has_stopped_leading: bool = False
-    """Whether the member's current election key can never make it leader again.
+    """Whether the member has given up its place in the election, and needs a new election key to lead again.
 
-    Either it has stopped, or the daemon has asked etcd to delete the key. Such a request may take effect at any later
-    time.
+    Either the member has reported that it stopped leading, or the daemon has asked etcd to delete its election key.
+
+    That deletion may take effect at any later time.
     """
     end_reason: str = ""
     """The reason why the membership has ended, or empty if it continues."""
@@ -133,7 +134,7 @@ class PendingHandOver:
     token: int
     """The fencing token of the leader's term that is to end."""
     change: int
-    """The number of the etcd transaction that writes the request for the leader to see."""
+    """The number of the etcd transaction that stores this hand-over request, where the leader will see it."""
     deadline: float
 
 
@@ -151,21 +152,23 @@ class PeersSession:
     It is the value of `keys.REVISION_OFFSET_KEY`. The tokens in this state are the store's plain revisions.
     """
     is_listed_since_lease_lapse: bool = False
-    """Whether the groups' keys have been re-read since the lease last may have expired.
+    """Whether the daemon has read all group keys again since it last feared that its lease had expired.
 
-    The keys under an expired lease vanish.
+    If the lease has expired, etcd has deleted the keys under it, so an older reading cannot be trusted.
     """
     is_taking_over_lease: bool = False
-    """Whether the daemon is still taking over the lease of the previous daemon.
+    """Whether this daemon has restarted, and has not finished taking over the previous daemon's etcd lease.
 
-    The previous daemon's last requests may still take effect, or their outcome is unknown.
+    During that time, requests of the previous daemon may still take effect. So members get no updates, and the
 
-    Meanwhile, members get no updates, and those that lead keep leading.
+    leaders among them keep leading.
     """
     daemon_key_revision: int = 0
-    """The revision of the daemon's own etcd key, which every transaction has as a condition.
+    """The etcd revision of the key that a restarted daemon writes to take over the lease, or 0 without one.
 
-    It is 0 if no daemon has inherited the lease. `keys.build_daemon_key` builds the key.
+    Each transaction on a member's keys requires this revision, so late requests of a previous daemon fail.
+
+    `keys.build_daemon_key` builds the key.
     """
     local_members: PersistentMap[int, LocalMember] = field(default_factory=PersistentMap)
     """The members under this daemon's lease, by connection number.
@@ -184,9 +187,9 @@ class PeersSession:
     takeover_change_number: int | None = None
     """The number of the etcd transaction that takes over the previous daemon's lease, while in flight."""
     has_fenced_previous_daemon: bool = False
-    """Whether the previous daemon's requests can no longer take effect, while the watch still lags behind.
+    """Whether this restarted daemon has written the key that makes the previous daemon's requests fail.
 
-    The watch has yet to deliver the changes from before the takeover of the lease.
+    It is true only during the takeover of the lease, until the etcd watch has delivered all earlier changes.
     """
     pending_hand_overs: tuple[PendingHandOver, ...] = ()
     next_check_at: float = inf

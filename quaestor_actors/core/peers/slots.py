@@ -1,15 +1,22 @@
-"""Lets a write take effect exactly once, although etcd may fail to answer it.
+"""Makes a write to etcd take effect exactly once, even if it is retried because etcd did not answer.
 
-A request that was not answered may take effect at any later time, or never. So each write also changes a key of the
-daemon, its *slot*, on the condition that nobody has changed that since the write began. The same request can then be
-sent again: only one of them succeeds. Writes that are under way together have different slots.
+An unanswered request may take effect at any later time, or never. So each write also changes a *guard key* (or write
 
-If the write is refused at last, an earlier request may still be on its way, and may no longer be refused when it
-arrives. So the daemon then *closes* the write: it changes the slot alone. If that fails, an earlier request has taken
-effect, and the slot tells whether that was the write.
+slot) of the peers daemon, on the condition that this key is unchanged since the write began. However often the
 
-A write whose outcome stays unknown must not undo a later one of the same member. So the daemon deletes its slot before
-it begins another write. That needs no put, which a full etcd refuses. For this, a slot exists before its first write.
+request is sent, only one attempt can succeed. Concurrent writes use different guard keys.
+
+If etcd refuses the last attempt, an earlier attempt may still arrive and succeed. To prevent that, the daemon *closes*
+
+the write by changing only the guard key. If that fails, an earlier request has taken effect, and the key's value
+
+tells whether it was the write.
+
+A write whose outcome stays unknown must not overwrite a later write of the same member. So the daemon deletes that
+
+write's guard key before it begins another write. Deleting works even in a full etcd, which refuses puts. This is why
+
+a guard key is created before its first write.
 """
 
 from __future__ import annotations
@@ -30,30 +37,30 @@ class WriteSlot:
 
     key: str
     revision: int = 0
-    """The etcd revision of the slot's last change, or 0 if its key has yet to be created."""
+    """The etcd revision of this key's last change, or 0 if the key has yet to be created."""
 
     def is_lost(self, found: KeyValue | None) -> bool:
-        """Return whether etcd has lost the last change of the slot's key.
+        """Return whether the entry read from etcd is missing, or older than the last known change of this key.
 
-        That happens if the lease has ended, or etcd's data is an older copy.
+        That happens if the lease has expired, or if etcd's data was replaced by an older copy.
         """
         return found is None or found.mod_revision < self.revision
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WriteSlotPool:
-    """The pool of write slots that a peers daemon has under one lease."""
+    """A peers daemon's reusable guard keys, each of which makes one retried etcd write apply only once."""
 
     prefix: str
-    """The key prefix of these slots. No other daemon uses it, not even a successor with the same lease."""
+    """The prefix of these etcd keys. No other daemon uses it, not even a later one with the same lease."""
     lease: int
     free_slots: tuple[WriteSlot, ...] = ()
     unresolved_slots: tuple[WriteSlot, ...] = ()
-    """The slots of writes whose outcome is unknown. They are not used again."""
+    """The guard keys of writes whose outcome is unknown. They are not used again, and will be deleted."""
     last_slot_number: int = 0
 
     def acquire(self) -> tuple[WriteSlotPool, WriteSlot]:
-        """Take a slot for a write, and return the updated pool and the slot."""
+        """Take a free or new guard key for one etcd write, and return the updated pool and that key."""
         if self.free_slots:
             return replace(self, free_slots=self.free_slots[:-1]), self.free_slots[-1]
         return replace(self, last_slot_number=self.last_slot_number + 1), WriteSlot(
@@ -61,39 +68,39 @@ class WriteSlotPool:
         )
 
     def release(self, slot: WriteSlot) -> WriteSlotPool:
-        """Return the pool with the slot free again, after a write whose outcome is known.
+        """Return the pool with a guard key free for reuse, after its write has ended with a known outcome.
 
-        The slot may belong to the previous lease.
+        A key from the pool of the previous lease is ignored.
         """
         return replace(self, free_slots=(*self.free_slots, slot)) if slot.key.startswith(self.prefix) else self
 
     def abandon(self, slot: WriteSlot) -> WriteSlotPool:
-        """Return the pool with the slot set aside, after a write whose outcome is unknown.
+        """Return the pool with a guard key listed for deletion, because the outcome of its write is unknown.
 
-        The slot may belong to the previous lease.
+        A key from the pool of the previous lease is ignored.
         """
         return (
             replace(self, unresolved_slots=(*self.unresolved_slots, slot)) if slot.key.startswith(self.prefix) else self
         )
 
     def discard_free_slots(self) -> WriteSlotPool:
-        """Return the pool without its free slots. When one slot is lost, the other free ones may be, too."""
+        """Return the pool without its free guard keys. If etcd has lost one key, it may have lost these, too."""
         return replace(self, free_slots=())
 
     def plan_unresolved_slot_deletion(self) -> tuple[tuple[WriteSlot, ...], tuple[Operation, ...]]:
-        """Return the next batch of unresolved slots, and the etcd operations that delete their keys."""
+        """Return the next batch of retired guard keys, and the etcd operations that delete them."""
         slots = self.unresolved_slots[:MAX_OPERATIONS]
         return slots, tuple(Delete(key=each.key) for each in slots)
 
     def forget_deleted_slots(self, slots: Collection[WriteSlot]) -> WriteSlotPool:
-        """Return the pool without the given unresolved slots, whose keys have been deleted."""
+        """Return the pool without the given retired guard keys, which have been deleted from etcd."""
         return replace(self, unresolved_slots=tuple(each for each in self.unresolved_slots if each not in slots))
 
 
 class WritePhase(StrEnum):
-    """The phases of an exactly-once write to etcd.
+    """The phases of an etcd write that must take effect exactly once.
 
-    Each request that changes the slot stores the phase's name there.
+    Each request stores the name of its phase in the write's guard key, so reading that key shows which succeeded.
     """
 
     WRITE = "write"
@@ -103,7 +110,7 @@ class WritePhase(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WriteResult:
-    """The known outcome of a write."""
+    """The final result of an exactly-once write to etcd, which tells whether the write took effect."""
 
     slot: WriteSlot
     revision: int
@@ -112,7 +119,7 @@ class WriteResult:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WriteInFlight:
-    """A write that is under way."""
+    """The state of an unfinished etcd write that may be retried, but must take effect at most once."""
 
     operations: tuple[Operation, ...]
     conditions: tuple[Condition, ...]
@@ -120,12 +127,12 @@ class WriteInFlight:
     lease: int
     phase: WritePhase = WritePhase.WRITE
     has_unanswered_request: bool = False
-    """Whether a request was not answered, and may still take effect."""
+    """Whether etcd has not answered an earlier attempt of this write, which may still take effect."""
 
     def build_transaction(self) -> tuple[tuple[Operation, ...], tuple[Condition, ...]]:
         """Return the operations and conditions of the write's next etcd transaction.
 
-        This does not apply to the phase that only reads the slot.
+        This does not apply to the phase that only reads the guard key.
         """
         own = HasRevision(key=self.slot.key, mod_revision=self.slot.revision)
         put = Put(key=self.slot.key, value=self.phase, lease=self.lease)
@@ -147,13 +154,13 @@ class WriteInFlight:
         return replace(self, phase=WritePhase.READ_SLOT if self.phase is WritePhase.CLOSE else WritePhase.CLOSE)
 
     def on_error(self) -> WriteInFlight:
-        """Return the write's new state after an etcd error that leaves the request's outcome unknown."""
+        """Return the write's next state after an etcd error, which is to read its guard key for the outcome."""
         return replace(self, phase=WritePhase.READ_SLOT)
 
     def on_slot_read(self, found: KeyValue | None) -> WriteInFlight | WriteResult | None:
-        """Return the write's new state, or its result, after its slot has been read from etcd.
+        """Return the write's next state or its result, judging by its guard key as just read from etcd.
 
-        Return None if the slot is lost, so that the outcome stays unknown.
+        Return None if etcd has lost that key, so that the write's outcome stays unknown.
         """
         if found is None or self.slot.is_lost(found):
             return None

@@ -46,7 +46,7 @@ def replace_registrations(registry: LocalRegistry, owner: str, registrations: It
 def replace_unclaimed_registrations(
     registry: LocalRegistry, owner: str, registrations: Iterable[Registration]
 ) -> LocalRegistry:
-    """Replace all registrations of an owner, except at locations that another owner has registered."""
+    """Replace all registrations of one agent, but skip the locations that another agent has registered."""
     entries = registry.entries
     free = [each for each in registrations if each.location not in entries or entries[each.location].owner == owner]
     return replace_registrations(registry, owner, free)
@@ -78,5 +78,5 @@ def deregister(registry: LocalRegistry, owner: str, registrations: Iterable[Regi
 
 
 def stop_waiting_for_owners(registry: LocalRegistry) -> LocalRegistry:
-    """Stop waiting for owners that have not announced their registrations."""
+    """Return the registry marked as complete, although some agents have not sent their registrations yet."""
     return replace(registry, awaited_owners=frozenset())

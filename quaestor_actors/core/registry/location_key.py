@@ -1,9 +1,12 @@
 """Builds and parses the etcd keys of service locations.
 
-The format is `services/{scope}/{service}/{host}/{port}/{http|https}`, as in the original.
+The format is `services/{scope}/{service}/{host}/{port}/{http|https}`. It is compatible with
 
-`/` and `%` within a part are written as `%2F` and `%25`. Each location has exactly one key, and a key that is spelled
-differently has no location.
+quaestor-mini-cluster, the C# program whose protocol this project keeps.
+
+`/` and `%` within a part are written as `%2F` and `%25`. Each location has exactly one key; any other spelling of
+
+that key is not parsed as a location.
 """
 
 from __future__ import annotations

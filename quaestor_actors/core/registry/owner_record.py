@@ -1,8 +1,8 @@
 """Encodes the etcd record that says which cluster owns a lease.
 
-The record is at `quaestor/owners/{lease}`, under that lease.
+The record is at `quaestor/owners/{lease}`, under that lease. The key of a location cannot name its owner, because its
 
-The locations themselves cannot name their owner, because the original stores the service's name as their value.
+value must be the service's name, for compatibility with the C# program quaestor-mini-cluster.
 """
 
 from __future__ import annotations

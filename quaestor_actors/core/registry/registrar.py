@@ -204,9 +204,9 @@ def _apply_store_update(
 def _apply_key_listing(
     state: RegistrarState, listing: Listing, now: float, rules: RegistrarSettings, *, holds: bool
 ) -> tuple[RegistrarState, list[LogWarning]]:
-    """Replace the stored locations by a full listing from etcd, and return the new state and warnings.
+    """Replace the known locations by a full listing from etcd, and return the new state and any warnings.
 
-    With `holds`, locations that have vanished stay in the view for a grace period.
+    If `holds` is true, subscribers keep other clusters' locations that the listing lacks for a grace period.
     """
     stored: dict[str, StoredLocation] = {}
     unknown_keys: list[str] = []
@@ -466,9 +466,11 @@ def _clear_error_if_recovered(state: RegistrarState, now: float, rules: Registra
 def _plan_next_write(state: RegistrarState, now: float) -> tuple[RegistrarState, list[WriteKeys]]:
     """Return the new state and the next write of registrations to etcd, if one is due and possible.
 
-    A key under another cluster's lease is left alone: that cluster serves at this location as well. When its lease
-    ends, the key is written under ours. A key without lease is the original's, which never deletes what has stopped
-    serving; it is put under our lease at once.
+    A key under another cluster's lease is left alone, because that cluster serves at the same location. When that
+
+    lease ends, the key is written under ours. A key without a lease is put under our lease at once: it comes from
+
+    the C# program quaestor-mini-cluster, which never deletes a location that has stopped serving.
     """
     state = replace(state, rewrite_at=None)
     if state.is_writing or not _can_write_to_store(state) or not state.dirty_keys or now < state.next_write_at:

@@ -76,9 +76,11 @@ class RegistrarState:
     has_listed_store_keys: bool = False
     """Whether the registrar has read the full list of keys from the store at least once."""
     kept_incarnations: Mapping[str, tuple[int, int]] = field(default_factory=dict)
-    """The `create_revision` and the incarnation of each location that kept an older incarnation, by key.
+    """The `create_revision` and the incarnation of each location for which the two differ, by etcd key.
 
-    A successor of the registrar needs them.
+    Normally they are equal, but a key that is created again after an outage keeps its old incarnation.
+
+    A restarted registrar needs these entries, so that subscribers see the same incarnations.
     """
     has_warned_of_unknown_keys: bool = False
     """Whether a warning was logged about keys in the store that are no locations."""
@@ -94,7 +96,7 @@ class RegistrarState:
     """The lease and the time of the last write of each recently written key."""
     is_writing: bool = False
     pending_removals: Mapping[str, StoredLocation] = field(default_factory=dict)
-    """The locations that the last write was to delete, by key, with their revisions at that time."""
+    """The locations that the latest write asked etcd to delete, by key, as they were when it was sent."""
     has_last_write_succeeded: bool = True
     """Whether the last write has succeeded."""
     next_write_at: float = 0.0

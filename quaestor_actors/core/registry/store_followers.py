@@ -1,9 +1,10 @@
-"""Estimates whether balancers that cannot be asked directly already know a new location.
+"""Estimates whether all balancers know a successor's location yet, for the balancers that cannot be asked.
 
-This is the registry's answer to an `SuccessorOfferQuery` on their behalf.
+Those are the balancers outside the cluster, on lost hosts, and on hosts with an older quaestor version. They learn of
 
-They are the balancers outside the cluster, of lost hosts, and of hosts with an earlier version. They watch the store.
-So the new location must be there, and they get a moment to check it.
+locations by watching etcd. So the registry answers a `SuccessorOfferQuery` for them: the new location counts as known
+
+once it is in etcd and they have had a moment to check it.
 """
 
 from __future__ import annotations
@@ -14,14 +15,14 @@ from quaestor_actors.core.registry.registrar_state import RegistrarState
 BALANCER_PROPAGATION_DELAY_S = 0.5
 """The seconds that a balancer needs to read a new location from etcd and check its health and load.
 
-`recent_writes` keeps its entries for at least this long.
+The registrar must remember the time at which it wrote a key for at least this long.
 """
 
 
 def explain_unpropagated_location(state: RegistrarState, question: SuccessorOfferQuery, now: float) -> str:
-    """Return why balancers that watch etcd may know the replaced locations but not yet the new one.
+    """Return why balancers that watch etcd may not know a successor's location yet.
 
-    The text is empty if there is no such reason.
+    The text is empty if they should know it, or if the locations that it replaces are not in etcd either.
     """
     if state.view is None:
         return "has not read the store yet"

@@ -17,7 +17,7 @@ Span = tuple[int, int]
 _MAX_DECODING_STEPS: Final = 5
 """The maximum number of nested layers of escaping that are decoded.
 
-That is enough for a URL in Python in JSON in JSON, and for the spaces that remain.
+Four layers cover a URL within a Python string within JSON within JSON. The fifth collapses repeated spaces.
 """
 
 _TO_SPACE_TRANSLATION_TABLE: Final = bytes.maketrans(
@@ -52,9 +52,9 @@ def encode_utf8(text: str) -> bytes:
 
 
 def decode_escape_layers(text: bytes) -> list[bytes]:
-    """Decode a text's escape sequences layer by layer, and return the text after each step.
+    """Undo a text's nested escape sequences one layer at a time, and return every intermediate text.
 
-    The first result has the length of the text, and still has all its escapes.
+    In the first one, only `+` and control characters have become spaces, so its offsets are those of the input.
     """
     steps = [text.translate(_TO_SPACE_TRANSLATION_TABLE)]
     while (

@@ -16,16 +16,16 @@ from quaestor_actors.core.secrets.secret_values import MIN_PASSWORD_LENGTH, MIN_
 
 _INDEX_KEY_BYTES: Final = 4
 _SEARCH_STRIDE_BYTES: Final = MIN_SECRET_LENGTH - _INDEX_KEY_BYTES + 1
-"""The distance in bytes between the positions at which a text is looked up in the index of secrets.
+"""The step in bytes with which the masker moves through a text when it searches for secrets.
 
-Four bytes at every third position meet the start of each form of six bytes or more.
+It looks up four bytes at every third position. That is enough to find every secret of six bytes or more.
 """
 
 _ELLIPSIS: Final = "…".encode()
 _ELLIPSIS_PATTERN: Final = re.compile(rb"\.{3,}|%s|%s" % (_ELLIPSIS, _ELLIPSIS[::-1]))
 """The pattern of an ellipsis that indicates truncated text, read forwards or backwards."""
 _TRUNCATED_WORD_PATTERN: Final = re.compile(rb"(?<![0-9A-Za-z])(?=(.{3,5}?)(\.{3}|%s))" % _ELLIPSIS)
-"""The pattern of a word that an ellipsis truncates to fewer bytes than the index of secrets needs."""
+"""The pattern of three to five bytes before an ellipsis, which may be the start of a truncated secret."""
 _PARTIAL_ESCAPE_PATTERN: Final = re.compile(rb"(?:\\[uUx]?[0-9a-fA-F]*|%[0-9a-fA-F]?|&#?\w*)$")
 _NON_ASCII_RUN_PATTERN: Final = re.compile(r"[^\0-\x7f]+")
 _MAX_ESCAPE_LENGTH: Final = 10
@@ -44,7 +44,7 @@ class _SecretForm:
     """Whether this form of the secret is so short that it is masked only as a whole word."""
     has_mixed_base64_start: bool = False
     has_mixed_base64_end: bool = False
-    """Whether the base64 character after this form mixes bits of the secret and of the following byte."""
+    """Whether the next character must be masked too, because in base64 it holds the secret's last bits."""
 
     def compute_mask_span(self, text: bytes, start: int) -> Span:
         """Return the span of `text` to mask when this form of the secret begins at `start`."""
@@ -55,7 +55,10 @@ class _SecretForm:
 
 
 _SecretFormIndex = dict[bytes, list[tuple[int, _SecretForm]]]
-"""An index from four bytes near the start of a secret's form to their offset and that form."""
+"""A lookup table for finding secrets quickly in a text.
+
+It maps four bytes to the encoded secrets that have them near their start, each with the offset of those bytes.
+"""
 
 
 class SecretMasker:
@@ -177,9 +180,11 @@ def _list_lossy_secret_forms(secret: str) -> Iterator[bytes]:
 
 
 def _list_base64_forms(data: bytes) -> Iterator[_SecretForm]:
-    """Yield the base64 forms of a secret for each alignment that it can have in a longer encoded text.
+    """Yield the ways in which a secret can appear as part of a longer base64 text.
 
-    Each form has only the characters that depend on the secret alone.
+    base64 encodes three bytes at a time, so the encoding depends on the secret's offset. Characters at the edges that
+
+    also depend on neighbouring bytes are left out.
     """
     for before in range(3):
         bits = 8 * (before + len(data))

@@ -87,9 +87,9 @@ _LONG_WORD_CHARACTER: Final = r"""[^\s,;:&=/?#@"'()]"""
 _LONG_WORD_PATTERN: Final = re.compile(
     rf"(?<!{_LONG_WORD_CHARACTER})(?![A-Za-z]++=[^\s=,;&]){_LONG_WORD_CHARACTER}{{8,}}"
 )
-"""The pattern of a word that is long enough to be a secret token.
+"""The pattern of a word of eight or more characters, which is long enough to be a secret token.
 
-It leaves out the names of settings, such as `AccountName` in a connection string.
+It does not match the name in `name=value`, such as `AccountName` in a connection string.
 """
 
 
@@ -99,9 +99,9 @@ def select_secrets(variables: Iterable[tuple[str, str]]) -> frozenset[str]:
 
 
 def select_credentials(variables: Iterable[tuple[str, str]], arguments: Sequence[str] = ()) -> frozenset[str]:
-    """Return the obvious secrets in variables and arguments that are mostly not secret.
+    """Return only the obvious secrets in variables and command-line arguments, such as passwords.
 
-    A whole environment is an example.
+    Use this instead of `select_secrets` where most values are harmless, as in a process's whole environment.
     """
     found = set(_find_values_of_secret_names(" ".join(arguments)))
     for name, value in (*variables, *(("", argument) for argument in arguments)):

@@ -1,1 +1,1 @@
-"""The decision logic of the root and the supervisors: their child actors, and relations between agents."""
+"""The pure logic of the supervision tree, which decides when actors and agents start, restart and stop."""

@@ -1,8 +1,8 @@
 """Decides which child actors of the root must be replaced when the configuration changes.
 
-It also derives the settings that these children get only at their start.
+Some settings reach a child only at its start, so the root replaces a child whose settings have changed. This module
 
-The root replaces an outdated child. A child that only one of two specifications has is created or removed instead.
+also derives those settings. A child that only the new or only the old configuration has is created or removed instead.
 """
 
 from __future__ import annotations

@@ -1,17 +1,22 @@
-"""The actors under one supervisor: which of them exist, how they are restarted, and the order in which they stop.
+"""Decides when a supervisor creates, restarts, kills and stops its child actors.
 
-The strategy is one_for_one. The supervisor restarts an actor that ended, at once the first time and after growing
-delays when it keeps ending. So a cause that passes, such as a port that is taken for a while, does not end the tree. If
-more actors end within the period than the intensity allows, the supervisor gives up, as in OTP: it terminates, and its
-own supervisor decides. An actor with a restart rule of its own does not count there: it may be done or given up while
-the other actors keep running.
+The strategy is one_for_one. An actor that has ended is restarted at once the first time, and after growing delays if
 
-The supervisor creates only a few processes at a time, so that each actor has its full deadline, however many there are.
-It kills an actor that misses its deadline only if the actor's process hangs: see `core.tree.hang_detection`.
+it keeps ending. So a temporary cause, such as a port in use, does not end the tree. If there are more restarts than
 
-An actor may be carried by another one, in whose process it runs. It is created as soon as its carrier exists. When the
-carrier's process ends, the carried actors are created again in the next one. Only the carrier has failed then, so only
-its end counts in the intensity.
+the intensity allows, the supervisor terminates, as in OTP, and its own supervisor decides. An actor with its own
+
+restart rule does not count towards that limit: it may finish or be given up while the others keep running.
+
+The supervisor creates only a few processes at a time, so that each actor has its full time to start. It kills an actor
+
+that misses its deadline only if the actor's process hangs: see `core.tree.hang_detection`.
+
+An actor may run in the process of another actor, its carrier, and is created as soon as the carrier exists. When the
+
+carrier's process ends, the actor is created again in the carrier's next process. Only the carrier's end counts towards
+
+the intensity then.
 """
 
 from __future__ import annotations
@@ -74,7 +79,7 @@ class RestartRule:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChildSpec:
-    """The specification of one actor."""
+    """The settings with which a supervisor starts, restarts and stops one child actor."""
 
     name: str
     stop_rank: int
@@ -108,12 +113,12 @@ class ChildActor:
     spec: ChildSpec
     state: ActorState = ActorState.PENDING
     creation_reason: str = ""
-    """The reason why the actor is to be created, set only while the actor waits for its turn to start."""
+    """The reason for creating the actor while it is queued for creation, or empty if it is not queued."""
     incarnation: int = 0
     carrier_name: str = ""
-    """The name of the actor in whose process the current incarnation runs.
+    """The name of the actor in whose process this actor currently runs, or empty if it has its own.
 
-    After a change of the specification, the next incarnation may run elsewhere.
+    After a configuration change, this may differ from `spec.carrier_name`, which applies to the next start.
     """
     pid: int | None = None
     since: float = 0.0
@@ -126,7 +131,7 @@ class ChildActor:
     consecutive_failures: int = 0
     """The number of times that the actor has ended in a row, without running stably in between."""
     unconfirmed_stop_count: int = 0
-    """The number of incarnations that were asked to stop and have not reported Stopped."""
+    """The number of times that the actor was asked to stop its processes, but has not confirmed doing so."""
     is_removed: bool = False
     """Whether the actor is no longer configured, and so is not restarted after its end."""
     is_being_replaced: bool = False
@@ -303,9 +308,9 @@ class StopChild:
     name: str
     force: bool = False
     is_removed: bool = False
-    """Whether the actor will not be started again.
+    """Whether the actor was removed from the configuration, and so will not be started again.
 
-    It then also ends processes that would outlive the cluster.
+    Such an actor also stops the processes that are configured to keep running after the cluster stops.
     """
 
 
@@ -432,9 +437,9 @@ def list_overdue_children(state: SupervisorState, now: float) -> list[str]:
 
 
 def _can_get_deadline_extension(child: ChildActor) -> bool:
-    """Return whether an actor's deadline is extended as long as its process is working.
+    """Return whether an overdue actor gets more time for as long as its process is busy.
 
-    That does not apply to an actor that is to end anyway.
+    This holds while it starts, stops or owes the answer to a ping, but not if it is only expected to exit.
     """
     is_starting = child.state is ActorState.STARTING and not child.is_being_replaced and not child.has_finished
     return is_starting or child.has_unanswered_ping or child.state is ActorState.STOPPING
@@ -461,9 +466,11 @@ def _list_start_slot_expiries(state: SupervisorState) -> list[float]:
 
 
 def _list_children_awaiting_creation(state: SupervisorState) -> list[ChildActor]:
-    """Return the actors that wait for their creation.
+    """Return the child actors that are queued to be created.
 
-    While the supervisor stops, these are only the actors of the rank that stops now, and the carriers that they need.
+    During a shutdown, actors are created only to stop leftover processes. The result then has only those that are
+
+    next in the stop order, and their carriers.
     """
     waiting = [child for child in state.children.values() if child.creation_reason]
     if not waiting or state.has_given_up:

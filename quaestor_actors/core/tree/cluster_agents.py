@@ -37,13 +37,13 @@ class AgentReport:
     rolling_restart_count: int = 0
     """The number of rolling restarts so far."""
     change: int = 0
-    """The number of the last change of the specification, or 0 if there was none with a trial."""
+    """The sequence number of the latest configuration change that had a trial, or 0 if none had."""
     change_stopped: str = ""
     """The reason why the last configuration change was stopped, or empty if it was not."""
     finished: TrialStage = TrialStage.WAIT
-    """The latest trial stage that the agent has finished for the last configuration change."""
+    """How far the agent has got in the trial of the latest configuration change: its last finished stage."""
     canary_count: int | None = None
-    """The number of canary members with which the agent finished its trial stage, or None for all members."""
+    """The number of members that get the changed configuration as a canary, or None if all members get it."""
     is_one_off: bool = False
     has_processes: bool | None = None
     """Whether any member has a process or will get one automatically, or None if that is not known yet."""
@@ -80,7 +80,7 @@ class TrackedAgent:
 class ClusterAgents:
     """The root's view of all agents and user actors, with the cluster's restart policy.
 
-    The agents come first, by type and in the order of the specification, then the user actors by name.
+    The agents come first, by type and in the order of the configuration, then the user actors by name.
     """
 
     agents: Mapping[str, TrackedAgent] = field(default_factory=lambda: MappingProxyType({}))
@@ -101,7 +101,7 @@ class AgentReported:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterReconfigured:
-    """The cluster has a new specification."""
+    """The event that the cluster has a new configuration."""
 
     spec: ClusterSpec
 

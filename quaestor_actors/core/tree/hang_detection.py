@@ -1,9 +1,12 @@
 """Decides whether an actor that missed its deadline hangs, or is only slow because of high load.
 
-A process that hangs sleeps: it neither uses a CPU nor waits for one. But an actor that has answered sleeps, too,
-while its supervisor still has other messages to read. So it hangs only if it sleeps for some seconds, and they count
-in part while the supervisor itself is busy. A process in an endless loop uses a CPU for ever, so its CPU time is
-limited, too. So is the time in which it only waits for a disk, which may never answer.
+An actor counts as hung in three cases. First, its process has been idle for some seconds, neither using a CPU nor
+
+waiting for one. While the supervisor is overloaded, idle time counts only in part, because the actor may have sent an
+
+answer that the supervisor has not read yet. Second, the process has used too much CPU time, as in an endless loop.
+
+Third, it has waited too long for a disk, which may never answer.
 """
 
 from __future__ import annotations
@@ -19,12 +22,15 @@ MAX_DISK_WAIT_S = 10.0
 MAX_HANG_CHECK_LATENESS_S = 0.5
 """The seconds by which a hang check may be late before the supervisor itself counts as overloaded.
 
-An overloaded supervisor has not read its actors' messages.
+Such a supervisor may not have read an actor's answer yet, so it waits longer before it kills the actor.
 """
 SUPERVISOR_OVERLOAD_CPU_FRACTION = 0.8
 """The fraction of time spent running or waiting for a CPU at which a supervisor counts as overloaded."""
 OVERLOAD_SLEEP_DISCOUNT_FACTOR = 0.1
-"""The fraction of an actor's sleep that counts towards a hang while the supervisor is overloaded."""
+"""The factor on an overdue actor's idle time while its supervisor is overloaded.
+
+It makes the supervisor wait longer before it declares the actor hung.
+"""
 MIN_RUNNABLE_TIME_FRACTION = 0.05
 """The minimum fraction of time that a process must run or wait for a CPU to count as working."""
 MAX_OVERDUE_CPU_S = 30.0

@@ -1,12 +1,16 @@
-"""Decides when a cluster counts as started, and which status the launcher reports to systemd.
+"""Decides when the launcher tells systemd, or another service manager, that the cluster has started.
 
-The same holds for other service managers.
+It also decides the status text, and when to feed the service manager's watchdog.
 
-The cluster has started when the balancer and every member that should serve do serve. A member that never serves must
-not delay the start for ever, or the service manager would kill the launcher. So after the longest start-up deadline the
-cluster counts as started, and the status shows what is missing. Members whose dependency has ended for good do not
-delay it at all. Without a tree it never counts as started. Only answers of the root feed the watchdog: a launcher does
-not work if its tree hangs.
+The cluster has started when the balancer and all members that should serve are serving. The service manager would
+
+kill a launcher that waited for ever. So after the longest start-up deadline the cluster counts as started anyway, and
+
+the status shows what is missing. Members whose dependency has ended for good are not waited for at all. While the
+
+supervision tree is not running, the cluster never counts as started.
+
+The watchdog is fed only when the root actor answers, because a launcher is useless if its supervision tree hangs.
 """
 
 from __future__ import annotations
@@ -58,7 +62,10 @@ class ReadinessState:
     status_while_tree_is_down: str = "starting the tree"
     """The status text to report while the supervision tree is not running, or empty while it runs."""
     startup_deadline: float = 0.0
-    """The time at which a cluster whose tree runs counts as started, whatever its members' states."""
+    """The time at which the cluster counts as started even if some members do not serve yet.
+
+    This applies only while the supervision tree is running.
+    """
     has_announced_ready: bool = False
     sent_status: str = ""
     """The last status text that was sent to the service manager."""
@@ -67,7 +74,10 @@ class ReadinessState:
     next_ping_at: float = 0.0
     """The time at which the launcher next pings the root actor."""
     is_root_ping_pending: bool = False
-    """Whether the root was pinged, so that its next message feeds the service manager's watchdog."""
+    """Whether the launcher has pinged the root actor and waits for an answer.
+
+    When the answer comes, the launcher feeds the service manager's watchdog.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,7 +116,7 @@ class RootAnswered:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReloadCompleted:
-    """A reload is complete, and this specification is in force."""
+    """The event that the configuration has been reloaded, and `spec` is now in force."""
 
     spec: ClusterSpec
 

@@ -1,11 +1,14 @@
 """Decides whether the root actor hangs and must be replaced by the launcher, or is only busy.
 
-The launcher asks the root now and then, and any message of the root counts as an answer. Time in which the root worked,
-or waited for a CPU, counts only in part: on an overloaded machine a new tree would be even slower. The more
-agents there are, the smaller is that part. If the launcher itself was suspended, that time counts as at most two
-checks.
+The launcher pings the root regularly, and any message from the root counts as an answer. Time in which the root uses
 
-The same holds for the administrator of the actor system. It is asked less often, as each ping costs some time.
+or waits for a CPU counts only partly towards the timeout, because on an overloaded machine a new supervision tree
+
+would be even slower. With more agents, less of that time counts. If the launcher itself was suspended, that time
+
+counts as at most two check intervals.
+
+The launcher checks Thespian's admin process in the same way, but less often, because each ping costs some time.
 """
 
 from __future__ import annotations
@@ -15,9 +18,9 @@ from dataclasses import dataclass, replace
 LIVENESS_CHECK_INTERVAL_S = 3.0
 ROOT_TIMEOUT_S = 15.0
 BUSY_TIME_WEIGHT = 0.1
-"""The fraction of the root's busy time that counts towards its ping timeout.
+"""The fraction of the time in which the root actor is busy that counts towards its ping timeout.
 
-With `AGENTS_TO_HALVE_BUSY_WEIGHT` agents, the fraction is half of this.
+So a busy root gets more time to answer than an idle one. The fraction shrinks as the cluster has more agents.
 """
 AGENTS_TO_HALVE_BUSY_WEIGHT = 100
 ADMIN_TIMEOUT_S = 9.0

@@ -1,7 +1,8 @@
-"""Finds the supervisors that have not answered lately, and whose last reports may be out of date.
+"""Finds the supervisors that have not answered lately, so that their reports on members may be out of date.
 
-A supervisor reports each change by itself. So its last report holds for as long as it exists and its carrier answers.
-The same holds for the prober, which is its own carrier.
+A supervisor reports each change without being asked. So its last report stays valid as long as it exists and the actor
+
+that hosts it, its carrier, answers pings. The prober is checked in the same way, but is pinged itself.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ After that, a status request pings this carrier again.
 CARRIER_PING_TIMEOUT_S: Final = 0.5
 """The seconds in which the actor that hosts the supervisors must answer a ping.
 
-Other hosts wait longer for the status.
+This is shorter than the time for which other hosts wait for this host's status.
 """
 BUSY_CARRIER_PING_TIMEOUT_S: Final = 5.0
 """The ping timeout for the actor that hosts the supervisors, while it works or waits for a CPU."""
@@ -41,11 +42,11 @@ class UnresponsiveSupervisors:
     """
 
     ended_supervisors: Mapping[str, float] = field(default_factory=dict)
-    """The supervisors that have ended since their last report, each with the time until which it was true."""
+    """The time at which each supervisor ended, by name, for those that have not reported again since."""
     silent_supervisors: Mapping[str, float] = field(default_factory=dict)
-    """The unresponsive supervisors, each with the time until which its last report was true.
+    """The time since which each unresponsive supervisor's last report may be out of date, by name.
 
-    The states of their members are unknown.
+    The current states of these supervisors' members are unknown.
     """
     is_carrier_ping_pending: bool = False
     """Whether a ping to the actor that hosts the supervisors is unanswered, but not yet overdue.
@@ -55,9 +56,9 @@ class UnresponsiveSupervisors:
     next_check_at: float | None = None
     """The next time at which the set of unresponsive supervisors may change without an event."""
     last_ping: tuple[float, float] | None = None
-    """The time of the pending ping, and how long the pinged process had been runnable by then.
+    """The time of the last ping to the carrier, and the seconds that its process had been busy by then.
 
-    The second value is the carrier's `ProcessActivity.runnable_s`.
+    If the busy time (`ProcessActivity.runnable_s`) has grown since, the carrier is working and does not hang.
     """
 
 
@@ -67,9 +68,9 @@ def is_ping_due(carrier: ChildActor, now: float) -> bool:
 
 
 def needs_carrier_cpu_sample(before: UnresponsiveSupervisors, carrier: ChildActor, now: float) -> bool:
-    """Return whether `find_silent_supervisors` needs a sample of the carrier process's CPU activity.
+    """Return whether the caller must measure the CPU use of the process that hosts the supervisors.
 
-    It needs one after a new ping, and while the answer is late.
+    That tells a busy process from a hung one. It is needed after each new ping, and while the answer is overdue.
     """
     is_new = before.last_ping is None or before.last_ping[0] != carrier.pinged_at
     return _is_ping_answer_late(carrier, now) or (carrier.has_unanswered_ping and is_new)

@@ -75,7 +75,9 @@ class ControlPlaneTarget:
     node: str = ""
     """The client's xDS node ID, which `quaestor xds` shows.
 
-    For the members of a host, this is only the suffix of their names, such as `@a3`.
+    In a target that all members of a host share, this is only a suffix such as `@a3`, and `build_bootstrap_variable`
+
+    puts each member's name before it.
     """
 
 
@@ -136,7 +138,9 @@ def _list_control_plane_addresses(spec: ClusterSpec, balancer: BalancerSpec, por
 def format_multi_address_target(plane: ControlPlaneTarget) -> str | None:
     """Return one gRPC target that lists the addresses of all balancers, or None if gRPC cannot express it.
 
-    A running client of gRPC never leaves an entry of its bootstrap, but it does try all addresses of that entry.
+    This lets a client fail over. A running gRPC client never switches to another server entry of its bootstrap
+
+    configuration, but it does try all addresses within one entry.
     """
     if plane.has_tls:
         # The client would expect a certificate for the whole list.

@@ -14,9 +14,9 @@ from quaestor_actors.core.location import Location
 from quaestor_actors.core.xds.localities import XdsService, index_members_by_locality
 
 MAX_CALLS_PER_REPORT = 1_000_000
-"""The largest plausible number of calls from one client to one member in one reporting interval.
+"""The largest plausible number of calls to one member in one load report of a client.
 
-A larger number is ignored.
+Reports are not trusted, so a larger count is ignored.
 """
 
 MAX_TRACKED_LOCALITIES = 10_000
@@ -34,17 +34,21 @@ class LocalityCalls(NamedTuple):
 
 
 class AbandonedCallDetector:
-    """Detects the calls that an Envoy has issued but never reports as ended, because the caller gave up.
+    """Detects calls that an Envoy proxy has started but never reports as ended, because the caller gave up.
 
-    A caller whose deadline passes leaves, so a member that hangs has no other errors.
+    Callers of a hung member disconnect at their deadline, and Envoy reports no error for that. So such calls are the
+
+    only sign that the member hangs.
     """
 
     def __init__(self) -> None:
         """Create a detector that has not seen any load report yet."""
         self._unfinished_call_counts: dict[tuple[str, str], tuple[int, int]] = {}
-        """The number of calls not reported as ended, by service and locality.
+        """Two counts for each service and locality, from the client's last load report.
 
-        The second number says how many of them were not running at the last report.
+        The first is of the calls that were started but not reported as ended. The second is of those among them that
+
+        were not reported as running either, and so may have been abandoned.
         """
 
     def add_abandoned_calls(self, report: Mapping[str, Sequence[LocalityCalls]]) -> dict[str, list[LocalityCalls]]:
@@ -71,9 +75,9 @@ class AbandonedCallDetector:
 def attribute_calls_to_members(
     service: XdsService, reported: Iterable[LocalityCalls]
 ) -> tuple[dict[Location, CallCounts], dict[Location, int]]:
-    """Return the counts of ended and of running calls for each member, from a client's load report.
+    """Convert a client's call counts by locality into the counts of ended and of running calls by member.
 
-    Members that count their own failures are left out.
+    Members that report their own failed calls to the balancer are left out.
     """
     members = index_members_by_locality(service)
     ended: dict[Location, CallCounts] = {}

@@ -32,7 +32,7 @@ class XdsClient:
     node_id: str
     """The node ID in the client's xDS bootstrap configuration.
 
-    Several clients may share it, and everything else that comes from the bootstrap.
+    It need not be unique, because several clients may use the same bootstrap configuration.
     """
     cluster: str
     """The cluster name that the client gives for itself in its xDS bootstrap configuration."""

@@ -1,11 +1,18 @@
 """Chooses the xDS balancing policy of a service, and groups its members into weighted localities.
 
-gRPC's round robin ignores the weight of a single endpoint, but every client heeds the weight of a locality, and chooses
-one at random for each call. So members of equal weight share a locality, in which clients use round robin. Members that
-report ORCA share one, too, in which clients with `client_side_weighted_round_robin` weigh them.
+Localities are used to give members weights. gRPC's round robin ignores the weight of an endpoint, but every client
 
-Clients report their calls by locality. So a member that does not count its own failures has a locality to itself.
-While all weights are equal, a policy that ignores the localities keeps chance out of the choice.
+picks a random locality by weight for each call. So members of equal weight share a locality, within which clients use
+
+round robin. Members that send ORCA load reports share another, within which clients that support
+
+`client_side_weighted_round_robin` compute the weights themselves.
+
+Clients report their failed calls only per locality. So a member that does not count its own failures gets a locality
+
+to itself.
+
+While all weights are equal, clients get a policy that ignores localities, so that the choice is not random.
 """
 
 from __future__ import annotations
@@ -20,9 +27,11 @@ from quaestor_actors.core.spec import ServiceSpec
 from quaestor_actors.core.xds.user_agents import ClientDialect
 
 _BASE_ENDPOINT_WEIGHT = 100
-"""The xDS weight of the lowest-weighted member, when that member has its full share of the calls.
+"""The integer xDS weight of the member with the lowest weight, to which all others are scaled.
 
-Weights are whole numbers, so this also sets their precision.
+It is reduced while that member gets only a part of its share of the calls. xDS weights are whole numbers, so this
+
+also sets their precision.
 """
 
 _MAX_WEIGHT_RATIO = 1_000
@@ -44,7 +53,10 @@ class XdsBalancingPolicy(Enum):
     Only Envoy heeds weights with this policy.
     """
     BY_LOCALITY = auto()
-    """The client picks a locality by weight, then a member by ORCA load reports or by round robin."""
+    """The client picks a group of members (a locality) by its weight, and then a member within it.
+
+    Within the locality it uses round robin, or the members' ORCA load reports.
+    """
     RING_HASH = auto()
     """The client picks the member by a consistent hash of the call's affinity key."""
 
@@ -61,7 +73,10 @@ class XdsEndpoint:
     weight: float | None
     """The member's positive weight relative to the other members, or None to use their mean weight."""
     orca_weight: float | None = None
-    """The factor on the mean weight for this member, from the ORCA load reports that the balancer reads."""
+    """The member's weight according to its ORCA load reports, as a multiple of the members' mean weight.
+
+    It applies only if `weight` is None.
+    """
     share: float = 1.0
     """The fraction of its weight that the member gets now, which is 0 while it is ejected."""
     reports_orca: bool = False
@@ -118,7 +133,7 @@ class Locality:
 def choose_balancing_policy(service: XdsService, dialect: ClientDialect) -> XdsBalancingPolicy:
     """Return the load-balancing policy of a service for one kind of client.
 
-    Envoy's policy does not depend on the weights, because Envoy reconnects at each change.
+    For Envoy the choice ignores the members' weights, because Envoy reconnects whenever its policy changes.
     """
     if service.spec.affinity_key is not None:
         return XdsBalancingPolicy.RING_HASH

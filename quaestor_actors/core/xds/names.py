@@ -1,4 +1,4 @@
-"""The names of services in xDS: `Greeter`, and `prod/Greeter` in the scope `prod`."""
+"""Builds the xDS resource names of services, such as `Greeter`, or `prod/Greeter` in the scope `prod`."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ The xDS clusters of services with TLS refer to it.
 """
 
 CA_SECRET_NAME = "quaestor-authorities"  # noqa: S105 - a name
-"""The name of the secret with the services' CAs in Envoy's bootstrap.
+"""The name under which Envoy's bootstrap configuration lists the CA certificates of the services.
 
-The secret with Envoy's own certificate is named like the certificate provider of the other clients.
+Envoy calls such an entry a secret. The secret with Envoy's own certificate is named `CERTIFICATE_PROVIDER_NAME`.
 """
 
 

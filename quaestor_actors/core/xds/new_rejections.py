@@ -52,7 +52,7 @@ class NewRejection:
 def select_new_rejections(
     known: KnownRejections, rejected: Iterable[XdsRejected], now: float
 ) -> tuple[KnownRejections, list[NewRejection]]:
-    """Return the updated known rejections, and those of a batch of rejections that are new.
+    """Pick the rejections that the operator has not been told of, and return the updated state and that list.
 
     Args:
         known: from the last call.

@@ -15,9 +15,11 @@ BALANCER_HOST_ID = ""
 
 MIN_SPILLOVER_S = 2.0
 MAX_SPILLOVER_S = 30.0
-"""The maximum seconds for which calls still go to other hosts after a local member has capacity again.
+"""The maximum seconds for which clients keep calling other hosts after their local members were overloaded.
 
-The spillover itself frees that capacity, so the time doubles if the members are full again soon.
+Sending calls elsewhere is itself what relieves the local members. So the period doubles, up to this limit, if they are
+
+overloaded again soon after it.
 """
 
 
@@ -35,9 +37,11 @@ def identify_host(address: str, own_addresses: Container[str]) -> str:
 
 
 def find_failing_members(members: Collection[XdsEndpoint], calls: Mapping[Location, CallCounts]) -> set[Location]:
-    """Return the members that seem to fail more of their recent calls than those on other hosts.
+    """Return the members whose recent error rate is clearly higher than that of the members on other hosts.
 
-    Only calls that spill over can show that: a member is never ejected while its siblings get none.
+    Calls then spill over to other hosts. That is needed to eject such a member, because ejection compares it with
+
+    siblings that also get calls.
     """
     by_host = dict.fromkeys((member.host for member in members), CallCounts())
     for member in members:
@@ -82,9 +86,9 @@ def find_hosts_preferring_local(
 
 
 def _select_largest_share_members(members: Collection[XdsEndpoint]) -> list[XdsEndpoint]:
-    """Return the members that have the largest share of the calls.
+    """Return the members whose share of the calls is the highest, which leaves out those on probation.
 
-    Any other member would get all calls if it were alone on its host.
+    Only these may serve their host's clients alone. A member with a reduced share would otherwise get all their calls.
     """
     largest = max((member.share for member in members), default=0.0)
     return [member for member in members if member.share == largest]

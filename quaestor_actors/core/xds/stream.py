@@ -225,7 +225,7 @@ def _copy_subscription(
 
 
 def _forget_sent_versions(subscription: Subscription, names: frozenset[str]) -> Subscription:
-    """Return the subscription as if these resources had never been sent."""
+    """Return the subscription with the named resources marked as not sent, so that they can be sent again."""
     if subscription.sent_versions.keys().isdisjoint(names):
         return subscription
     return replace(

@@ -39,7 +39,7 @@ class ActorTree:
 
     @property
     def root_process(self) -> ProcessId:
-        """The root actor's process."""
+        """The id of the process in which the root actor runs."""
         assert self._root_process is not None  # noqa: S101 - `start_root` has set it
         return self._root_process.process
 
@@ -139,7 +139,7 @@ def start_tree(
 
 
 def kill_and_wait(watched: WatchedProcess) -> None:
-    """Kill a process that had its chance to end by itself, and wait until it has ended."""
+    """Send SIGKILL to a process that has not ended by itself, and wait for its end."""
     with contextlib.suppress(ProcessLookupError):
         system_calls.pidfd_send_signal(watched.pidfd, signal.SIGKILL)
     processes.wait(watched, timeout_s=KILL_WAIT_TIMEOUT_S)

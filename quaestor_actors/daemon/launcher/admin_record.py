@@ -1,14 +1,13 @@
-"""Records in shared memory which actor system administrator process a launcher has started.
+"""Lets Thespian's administrator process tell the launcher its pid through shared memory.
 
-Shared memory ensures that no administrator can get lost.
+This ensures that no administrator keeps running unnoticed. If the launcher is suspended while an administrator starts,
+it gives up on that one when it resumes, and starts another, although the first may still come up. So an administrator
+writes its pid first, and then checks whether it is still expected. The launcher works in the opposite order: it
+withdraws the expectation, and then reads the pid. Thus either the late administrator exits by itself, or the launcher
+kills it.
 
-A launcher that is suspended while an administrator starts gives that one up when it resumes, and starts another. The
-first administrator may continue only then. So it registers before it checks whether the launcher still expects it, and
-the launcher stops expecting it before it checks which one has registered. Then either the administrator ends itself, or
-the launcher ends it.
-
-A successor of the launcher does not have this memory. It finds an administrator by the runtime directory, or by its
-`ProcessLock` if the directory was removed.
+A later launcher has no access to this memory. It finds a leftover administrator through the runtime directory, or
+through its `ProcessLock` if the directory was removed.
 """
 
 from __future__ import annotations

@@ -47,7 +47,7 @@ class ChangeRequest:
 
 
 def _find_reverted_files_entry(past: ConfigurationHistory) -> HistoryEntry | None:
-    """Return the history entry of the configuration files, if it failed or an operator rolled it back."""
+    """Return the history entry of the configuration on disk if it was rolled back, or else None."""
     latest = past.entries[-1]
     if latest.rolled_back_from_number is not None:
         return past.find_entry(latest.rolled_back_from_number)
@@ -57,9 +57,9 @@ def _find_reverted_files_entry(past: ConfigurationHistory) -> HistoryEntry | Non
 def _plan_without_member_reports(
     previous: ClusterSpec | None, spec: ClusterSpec, unfinished: ClusterSpec | None = None
 ) -> PlannedChange:
-    """Plan a configuration change at launch, before any member has reported its state.
+    """Plan the change from `previous` to `spec` at launch, when the members' states are not known yet.
 
-    The members may still run an unfinished change.
+    `unfinished` is the configuration of an interrupted change, whose members may still hold their ports.
     """
     if previous is None:
         return PlannedChange(plan=plan.ChangePlan())
@@ -104,7 +104,7 @@ class ConfigurationTracker(EventSource):
         """The last good specification as its files define it, without manual scaling."""
         self._last_good_entry: HistoryEntry | None = None
         self._reverted_files_entry: HistoryEntry | None = None
-        """The history entry of the configuration files if it failed or was rolled back, or else None."""
+        """The history entry of the configuration on disk if it failed or was rolled back, or else None."""
         self.change: ConfigurationChange | None = None
         """The configuration change that is on trial, or None if the specification in force is good."""
         self.unapplied_files_reason = ""
@@ -114,7 +114,7 @@ class ConfigurationTracker(EventSource):
     def _entry_in_force(self) -> HistoryEntry | None:
         """The history entry of the configuration in force, or None if there is none.
 
-        It is also None if not all members have that configuration.
+        It is also None while a failed change is paused, because the members then run different configurations.
         """
         if self._latest_entry is None or self._latest_entry.result in {
             ConfigurationOutcome.TRIAL,
@@ -214,7 +214,7 @@ class ConfigurationTracker(EventSource):
         return self._start_with_changed_files(spec, past, in_force, read_previous, has_members=has_members)
 
     def discard_launch_history_entry(self) -> None:
-        """Remove the history entry that this launch has added, because the launcher exits before starting.
+        """Remove the history entry that this launch has added, if any, because the cluster never started.
 
         `choose_start_spec` may have added such an entry.
         """
@@ -263,9 +263,9 @@ class ConfigurationTracker(EventSource):
         return spec
 
     def _add_entry_if_secrets_differ(self, entry: HistoryEntry, spec: ClusterSpec) -> None:
-        """Add a history entry if an old configuration had to be loaded with the current secrets.
+        """Add a history entry if a restored configuration now runs with other secrets than it originally had.
 
-        That happens when its own secrets are gone.
+        That happens when its saved secrets are lost, so that it is loaded with the current ones.
         """
         if spec.origin is None or spec.origin.secrets_digest == entry.configuration.secrets_digest:
             return
@@ -299,9 +299,10 @@ class ConfigurationTracker(EventSource):
         *,
         has_members: Callable[[], bool],
     ) -> ClusterSpec:
-        """Start with configuration files that have changed, as a trial if members are still running.
+        """Return the configuration to launch with when the files were edited since the cluster last ran.
 
-        If only an operator may apply the files, start with the configuration in force instead.
+        Normally that is the edited one, which is put on trial if members are still running. If changes must be applied
+        manually, it is the configuration that was last in force.
         """
         if spec.apply_changes is ApplyChanges.MANUAL:
             previous = read_previous(in_force.configuration)
@@ -328,9 +329,9 @@ class ConfigurationTracker(EventSource):
         return spec
 
     def read_recent_specs(self, read_previous: HistorySpecReader) -> Iterator[ClusterSpec]:
-        """Yield the recent specifications from the history whose members may still need to be stopped.
+        """Yield the configurations of the last two history entries, and those that they replaced.
 
-        The last commit or rollback had to stop those members.
+        Their members may still be running, if the last commit or rollback did not finish stopping them.
         """
         past = self._read_history()
         numbers = {each for entry in past.entries[-2:] for each in (entry.number, entry.former)}
@@ -341,7 +342,7 @@ class ConfigurationTracker(EventSource):
     def _mark_entry_as_good(self, entry: HistoryEntry) -> HistoryEntry:
         """Mark a history entry as good although it has not passed a trial, and return it.
 
-        If none was proven yet, the one in force is the best there is.
+        This gives a new change something to roll back to when no configuration has passed a trial yet.
         """
         if entry.result is ConfigurationOutcome.GOOD:
             return entry
@@ -387,7 +388,7 @@ class ConfigurationTracker(EventSource):
     def _is_in_force(self, origin: Configuration, *, is_previous: bool = False) -> bool:
         """Return whether a configuration is the one in force.
 
-        If it is and comes from the files, also record that the files no longer differ.
+        As a side effect, a match for the configuration files clears the record that they are unapplied.
 
         Args:
             origin: the configuration.
@@ -401,9 +402,10 @@ class ConfigurationTracker(EventSource):
         return True
 
     def choose_rollback_target(self, *, is_any_serving: bool) -> ConfigurationChange | None:
-        """Return the current change, with the specification to which the next change would roll back.
+        """Return the change on trial, with the configuration to roll back to set as its `previous_spec`.
 
-        A configuration that was launched without a trial is the rollback target while any of its members serves.
+        If the running configuration was launched without a trial and a member serves, `previous_spec` stays None, which
+        makes the running configuration itself the rollback target.
         """
         if self.change is None or self.change.previous_spec is not None or is_any_serving:
             return self.change
@@ -577,7 +579,7 @@ class ConfigurationTracker(EventSource):
                 self.unapplied_files_reason = ""
 
     def tick(self) -> None:
-        """Retry writing unsaved history entries, and restore secret files that were removed."""
+        """Retry failed writes of the configuration history, and rewrite deleted files of saved secrets."""
         # The launcher reports a runtime directory that cannot be written.
         with suppress(OSError, OperationError):
             kept_secrets.rewrite_missing_secret_files(self._secret_files)

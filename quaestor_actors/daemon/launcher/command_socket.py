@@ -1,7 +1,8 @@
 """The Unix socket on which a launcher accepts CLI commands, and the forked process that runs them.
 
-A launcher has imported most of what a command needs. With the first command it forks a process that runs this one and
-those that follow, and that ends after a while without any. So the launcher neither waits for a command nor grows.
+Commands start faster this way, because the launcher has already imported most of their code. At the first command, the
+launcher forks a server process, which runs all commands and exits after it has been idle for a while. So commands
+neither block the launcher nor increase its memory.
 """
 
 from __future__ import annotations
@@ -18,9 +19,9 @@ from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.util import system_calls
 
 LISTEN_BACKLOG = 64
-"""The number of commands that may wait in the socket's queue.
+"""The number of CLI commands that may wait in the socket's queue.
 
-Further commands run in their own processes.
+A command that finds the queue full runs in its own process instead.
 """
 _PEER_CREDENTIALS_STRUCT = struct.Struct("3i")
 """The layout of the `SO_PEERCRED` result, which holds a socket peer's pid, uid and gid; see unix(7)."""

@@ -55,21 +55,22 @@ class ConfigurationSource:
     files: tuple[Path, ...]
     """The configuration files to watch for changes, including their creation."""
     begin_reading: Callable[[Configuration | None], PendingSpec]
-    """The function that starts reading a configuration from the history, or the files if given None.
+    """The function that starts reading a configuration in the background, and returns a future.
 
-    It returns at once, and raises OperationError if it cannot begin.
+    Its argument is a configuration from the history, or None to read the files on disk. It raises OperationError if the
+    read cannot begin.
     """
     watched_patterns: tuple[str, ...] = ()
-    """The glob patterns of additional files to watch, as in `Configuration`.
+    """The glob patterns of additional files whose changes cause a reload, as in `Configuration`.
 
-    Each read may bring others.
+    These are the initial patterns. Each newly read configuration may replace them.
     """
     read_at_ns: int = 0
     """The time at which the first read of the configuration began, in nanoseconds since the epoch."""
     writers: FileWriteDetector = field(default_factory=FileWriteDetector)
-    """The detector of configuration files that are still open for writing.
+    """The detector of configuration files that another process still has open for writing.
 
-    All reads share it, because it may know a writer only from earlier events.
+    All reads use the same detector, because it may have learned of a writer only from earlier file events.
     """
     refusal: str = ""
     """The reason why the launcher starts without the configuration files, or empty if it uses them."""
@@ -87,9 +88,10 @@ class _PendingRead:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _PostponedRead:
-    """A configuration read that is put off because the files are still being edited.
+    """A configuration read that must be repeated later, because the files are still being edited.
 
-    It is repeated when a file is closed, or at a given time unless the files change before.
+    It is repeated when the writer closes `open_file`. If a file is missing instead, it is repeated at the time `until`,
+    or earlier if the files change.
     """
 
     pending_read: _PendingRead
@@ -100,9 +102,8 @@ class _PostponedRead:
 class ConfigurationWatcher:
     """Polls a cluster's configuration files for changes, and reads them in the background.
 
-    The specification of a cluster without a source never changes.
-
-    It never waits for a reading: each has a descriptor, and a deadline.
+    The launcher does not block on a read: each has a file descriptor to wait on, and a timeout. Without a
+    `ConfigurationSource`, there is nothing to watch, and the configuration never changes.
     """
 
     def __init__(self, source: ConfigurationSource | None, print_line: Callable[[str], None]) -> None:
@@ -218,9 +219,8 @@ class ConfigurationWatcher:
     def mark_files_as_read(self) -> None:
         """Treat the configuration files as read, so that only later changes are reported.
 
-        This also cancels the current read.
-
-        Otherwise the watch reports the same change later, and a second reading undoes what was scaled by hand since.
+        This also cancels a read in progress. Without this call, the same edit would be detected again, and the second
+        reload would undo any manual scaling since the first.
         """
         self.cancel()
         self._files.reset_baseline()
@@ -272,9 +272,9 @@ class ConfigurationWatcher:
     def _collect_read_result(
         self, reading: _PendingRead, running: ClusterSpec | None
     ) -> tuple[ClusterSpec | None, str]:
-        """Return the specification that was read, and the log line that announces it.
+        """Return the cluster specification from a finished read, and a log line about it for the user.
 
-        The specification is None if the files are unfinished or wrong.
+        The specification is None if the files have errors or are still being edited.
         """
         try:
             spec = reading.pending_spec.wait_for_result()

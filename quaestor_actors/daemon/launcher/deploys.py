@@ -1,7 +1,8 @@
 """Reads, plans and records configuration changes in the launcher, and commits or rolls them back.
 
-This module knows neither sockets nor signals. The history is written before the root is told anything, so the next
-launcher finds the change on trial, or its verdict.
+The launcher's main loop handles sockets and signals, and calls this module. Each change is written to the history
+before the root learns of it. So if the launcher dies, the next one knows which change was on trial, or how the trial
+ended.
 """
 
 from __future__ import annotations
@@ -61,7 +62,7 @@ class DeployCallbacks:
     prepare_host_for_spec: Callable[[], None]
     """The function that prepares the host for a changed specification, before the root gets it."""
     record_refusal: Callable[[str], None]
-    """The function that records why the configuration files cannot be used, or an empty text if they can."""
+    """The function that records why the configuration files are refused. An empty text clears that."""
     on_reload_begun: Callable[[], None]
     """The function that is called when a reload of the configuration begins.
 
@@ -96,9 +97,13 @@ class DeployManager(EventSource):
         `choose_start_spec` decides whether the cluster starts with it.
         """
         self.spec = spec
-        """The latest specification that the cluster has accepted, which may still be on trial."""
+        """The latest configuration that the cluster has accepted, which may still be on trial."""
         self.running_spec = spec
-        """The specification that actually runs, which keeps what a change removes until it is committed."""
+        """The configuration that actually runs.
+
+        It is `spec` plus whatever the change on trial removes, because that keeps running until the change is
+        committed.
+        """
         self.removed_agents: tuple[AgentSpec, ...] = ()
         """The agents that are no longer configured."""
         self.changes = changes
@@ -138,9 +143,9 @@ class DeployManager(EventSource):
         self.stop()
 
     def choose_start_spec(self, running_agents: Collection[str]) -> None:
-        """Choose the specification that the cluster starts with.
+        """Choose whether the cluster starts with the configuration files or with an earlier configuration.
 
-        `running_agents` are the agents of members that run already.
+        `running_agents` names the agents that still have running members from a previous launcher.
         """
         self.spec = self.changes.choose_start_spec(
             self.spec, self.config_watcher.read_spec_from_history, has_members=lambda: bool(running_agents)
@@ -153,9 +158,9 @@ class DeployManager(EventSource):
                 self.removed_agents = tuple(agent for agent in removed_agents if agent.agent_type in unknown)
 
     def transform_specs(self, transform: Callable[[ClusterSpec], ClusterSpec]) -> None:
-        """Apply a transformation, such as scaling, to the current specification and to the rollback target.
+        """Apply a function, such as a scaling, to the current configuration and to the one for a rollback.
 
-        This repeats what the root has done, or prepares them for the next root.
+        The launcher uses this to mirror an edit that the root has made, or to restore one before it starts a root.
         """
         self.changes.change = edit_previous_spec(self.changes.change, transform)
         self._set_spec(transform(self.spec))
@@ -214,7 +219,10 @@ class DeployManager(EventSource):
             )
 
     def begin_read(self, why: str, change_request: ChangeRequest, previous: Configuration | None = None) -> None:
-        """Start reading the files or a configuration from the history, for a change that needs no reply."""
+        """Start reading the configuration files in the background, or `previous` from the history if given.
+
+        This is for changes for which no operator waits for a reply.
+        """
         if self._is_stopping:
             return
         self._change_request = change_request
@@ -347,7 +355,7 @@ class DeployManager(EventSource):
     def _apply_new_spec(
         self, spec: ClusterSpec, change_request: ChangeRequest, planned: PlannedChange | None = None
     ) -> None:
-        """Apply a newly read specification, unless it is refused or has to wait for an operator."""
+        """Apply a newly read configuration, unless it is refused or must be applied manually."""
         spec = plan.with_previous_env_order(self.spec, spec)
         if spec.origin is not None and not change_request.is_rollback:
             self.config_watcher.watch_patterns(spec.origin.watched)

@@ -23,7 +23,7 @@ class LauncherDirectories:
         self.agents = self.runtime / "agents"
         """The directory of the agent supervisors' state files.
 
-        The environment tags of members contain its path.
+        Its path is also part of every member's environment tag, and so identifies the processes of this cluster.
         """
         self.required_directories = (base, self.runtime, self.agents)
         """The directories that must exist for the cluster to start, with parents before their children."""
@@ -35,7 +35,10 @@ class LauncherDirectories:
         self._other_runtime_directories = [
             each / cluster for each in runtime_directory.list_other_runtime_base_dirs(environ)
         ]
-        """The runtime directories that this cluster would have in the same user's other environments."""
+        """The runtime directories that this cluster would get if it were started with other environment variables.
+
+        They are checked to detect that the same user already runs this cluster.
+        """
 
     def create(self) -> None:
         """Create the runtime and log directories.

@@ -32,7 +32,7 @@ from quaestor_actors.util.secret_file import UNCHECKED_FILE_RULES, describe_read
 class EtcdAccessServer(EventSource):
     """The launcher's socket that hands out etcd credentials to members that run as another Unix user.
 
-    It is open only while root runs an agent with `user`.
+    It is open only if the launcher runs as the superuser and an agent has the setting `user`.
     """
 
     def __init__(self, directory: Path, environ: Mapping[str, str], print_line: Callable[[str], None]) -> None:

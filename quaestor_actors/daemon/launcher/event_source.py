@@ -30,7 +30,8 @@ class EventSource:
     def tick(self) -> None:
         """Do this component's periodic work.
 
-        The timer of any component causes this call, about once a second or more often.
+        The event loop calls this on all components whenever any timer is due, which is about once a second or more
+        often.
         """
 
     def close(self) -> None:

@@ -148,9 +148,9 @@ class HostSetup:
         return True
 
     def prepare_host_for_spec(self, deploys: DeployManager) -> None:
-        """Prepare the host's limits and certificates for the running specification, and write the state files.
+        """Set up cgroups and etcd certificates for the running configuration, and write its runtime files.
 
-        Commands and the next launcher need those files.
+        Those files tell CLI commands and the next launcher the scaling, the etcd connection and how to stop members.
         """
         spec = deploys.running_spec
         self._limits.prepare(spec)

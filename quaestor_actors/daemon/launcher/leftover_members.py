@@ -25,9 +25,9 @@ from quaestor_actors.daemon.launcher.stop_file import StopRecord
 from quaestor_actors.transport.running_clusters import is_cluster_alive
 
 LEFTOVER_STOP_TIMEOUT_S = 5.0
-"""The seconds between a leftover member's stop signal and SIGKILL.
+"""The seconds between the stop signal and SIGKILL for a member that still runs after the actors have ended.
 
-It is short, because the tree has already waited for its members.
+It is short, because the member has already had its normal time to stop.
 """
 
 KILL_TIMEOUT_S = 2.0
@@ -40,7 +40,7 @@ RESERVED_FILE_DESCRIPTORS = 100
 
 
 def stop_leftover_members(spec: ClusterSpec, agents_directory: Path, *, print_line: Callable[[str], None]) -> bool:
-    """Stop the leftover members that must end with the cluster, and return whether any is still alive.
+    """Stop members that should have ended with the cluster but still run; return whether any survives.
 
     These are the members of agents with `clusterShutdownAction: Kill`.
 
@@ -80,7 +80,7 @@ def end_unsupervised_members(
 ) -> dict[int, str]:
     """Stop members whose cluster is not running, with their child processes, and return the survivors.
 
-    They end as their cluster would end them: an agent before those that it depends on, by its own signal and deadline.
+    Each agent is stopped before the agents that it depends on, with its configured stop signal and timeout.
 
     Args:
         directory: the runtime directory of their cluster.

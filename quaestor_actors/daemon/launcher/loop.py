@@ -1,9 +1,9 @@
 """The launcher's main loop, which keeps the actor system and the root actor running until stopped.
 
-It is no actor. It holds the cluster's lock, and is the subreaper of all processes that it started. It sleeps until a
-signal or a message comes, or one of the two processes ends. It replaces both when one ends unexpectedly or does not
-answer any more. Members keep running meanwhile, and the new tree adopts them. Members that must end with the cluster
-end with it, even if the tree fails to end them.
+The launcher is not an actor. It holds the cluster's lock, and is the Linux subreaper of all processes that it started.
+The loop sleeps until a signal or a message arrives, or until the actor system's administrator or the root actor ends.
+If either of them crashes or hangs, the loop restarts both. Members keep running meanwhile, and the new actors adopt
+them. When the cluster stops, the launcher itself ends any members that the actors should have stopped but did not.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
 """Sets up cgroups so that members can have CPU and memory limits, and warns of limits it cannot set.
 
-    the group in which the launcher was started     has no processes, and gives its controllers to its children
-    ├─ quaestor-launcher                            launcher, actors, and members without limits
-    └─ member-Worker-1-...                          one for each process of a member with limits
+The cgroup in which the launcher was started is emptied of processes, and passes its controllers on to child cgroups.
+The child `quaestor-launcher` holds the launcher, the actors and the members without limits. Each process of a member
+with limits gets a child of its own, such as `member-Worker-1-...`.
 
-A launcher whose agents have no limits stays where it is, and changes nothing.
+If no agent has limits, the launcher stays in its cgroup and changes nothing.
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ from quaestor_actors.core.member.limits import LAUNCHER_CGROUP_NAME, CgroupContr
 from quaestor_actors.core.spec import ClusterSpec
 
 MAX_CGROUP_MOVE_PASSES = 20
-"""The maximum number of passes in which the cluster's processes are moved to the launcher's cgroup.
+"""The maximum number of attempts to move all of the cluster's processes to the launcher's cgroup.
 
-A process that is not moved yet may start another.
+One attempt may not be enough, because a process can start another one before it is moved.
 """
 
 
@@ -42,13 +42,14 @@ class CgroupLimitSetup:
     def __init__(self, agents_directory: Path, print_line: Callable[[str], None]) -> None:
         """Create the object without changing any cgroup.
 
-        `agents_directory` is the directory that the members' tags name, and `print_line` prints lines for the user.
+        `agents_directory` is the directory of the supervisors' state files, whose path identifies this cluster's
+        members. `print_line` prints a line for the user.
         """
         self._agents_directory = agents_directory
         self._print_line = print_line
         self._enabled_controllers: set[CgroupController] = set()
         self._printed_lines: list[str] = []
-        """The warnings that were printed for the last specification, and are not repeated for the next one."""
+        """The last warnings about limits, which are not printed again for the next configuration."""
         self._has_prepared_once = False
 
     def prepare(self, spec: ClusterSpec) -> None:
@@ -110,11 +111,12 @@ class CgroupLimitSetup:
     def clean_up(self) -> None:
         """Remove empty member cgroups, and disable the controllers so that systemd can restart the launcher.
 
-        Call this after the last tree has ended.
+        Call this after all actors have ended.
 
-        systemd starts a service's process in the service's own group. The kernel refuses that while this group gives
-        controllers to children, and members that continue to run keep the group alive. `DelegateSubgroup=` is no way
-        out: newer versions of systemd move the process there only after they have started it in the service's group.
+        systemd starts the launcher directly in the service's cgroup, and the kernel refuses that while the cgroup has
+        controllers enabled for its children. The cgroup is not recreated either, as long as members keep running in it.
+        `DelegateSubgroup=` does not help: newer versions of systemd still start the process in the service's cgroup,
+        and move it afterwards.
         """
         own = control_groups.find_process_cgroup(os.getpid())
         if own is None or own.name != LAUNCHER_CGROUP_NAME:

@@ -92,9 +92,9 @@ class Narrator:
             self._print(EventKind.CONFIGURATION, spec.name, "", str(action), action=action.verb, subject=action.subject)
 
     def waiting(self, left_s: float) -> None:
-        """Show in a terminal's progress line which members are delaying the cluster's stop.
+        """Show in a progress line on the terminal which members the stopping cluster still waits for.
 
-        Without a terminal, the lines for changes suffice.
+        Nothing is shown if the output is not a terminal, because the log already has a line for each change.
         """
         if self._terminal is None:
             return

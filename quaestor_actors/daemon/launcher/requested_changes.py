@@ -149,9 +149,9 @@ class ConfigurationRequestReader:
 
 
 def _merge_received_files(carried: tuple[tuple[str, bytes], ...], own: tuple[Path, ...]) -> dict[Path, bytes]:
-    """Merge the configuration files received from another host with this host's own, and return them all.
+    """Return the contents by path of the files received from another host, merged with this host's own.
 
-    The result has the contents by path, with the main file first. Nothing is written.
+    The main configuration file comes first. Nothing is written to disk.
 
     Args:
         carried: the files from another host, by name; none: the result is empty.

@@ -47,9 +47,9 @@ class RootLivenessWatch:
         self._liveness = root_liveness.record_answer(self._liveness)
 
     def record_crash(self, reason: str) -> None:
-        """Record that the root actor has crashed, so that the tree is replaced.
+        """Record that the root actor has crashed, so that the launcher restarts the actor tree.
 
-        The root ends with all actors below it, but may wait for them for ever.
+        The launcher does not wait for the root's process to end, because the root may wait for its children forever.
         """
         self._crash_reason = f"crashed: {reason}"
 
@@ -85,7 +85,7 @@ class AdminLivenessWatch(RootLivenessWatch):
     """
 
     def __init__(self, tree: ActorTree) -> None:
-        """Start watching an administrator that is known to have just worked."""
+        """Start watching an administrator process that has just responded."""
         super().__init__(tree.admin_process, agents=0, send_ping=tree.ping_admin)
         self._liveness = root_liveness.create_admin_liveness(time.monotonic())
         self._tree = tree

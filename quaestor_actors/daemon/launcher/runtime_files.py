@@ -1,8 +1,10 @@
-"""Maintains the launcher's lock, and the files in the runtime directory that commands find it by.
+"""Maintains the launcher's lock file, and the runtime files through which commands find the cluster.
 
-All of them may vanish while the cluster runs: with the last login of its user, by a cleaner of old files, by hand. So
-the launcher checks them every second, and restores each one that has changed. The disks of this directory and of the
-logs may also be full. Then only the launcher can report it.
+These files may be deleted while the cluster runs: when the user logs out, by a cleaner of old files, or by hand. So the
+launcher checks them every second, and restores each one that has changed.
+
+The launcher also reports here when the disk of the runtime directory or of the logs is full, because no other process
+could.
 """
 
 from __future__ import annotations

@@ -36,11 +36,10 @@ class _ScaleDocument(_ScaledCounts):
 
 
 def load_scaling(directory: Path) -> Callable[[ClusterSpec], ClusterSpec]:
-    """Load the manual scaling that a killed launcher saved, as a function that applies it to a spec.
+    """Load the member counts that an operator had set by scaling, and return a function that reapplies them.
 
-    The state file is deleted.
-
-    The counts hold until the configuration is read again. So they do not count if it has changed meanwhile.
+    A launcher that was killed leaves these counts in a file, which this deletes. The returned function takes a
+    `ClusterSpec`, and leaves it unchanged if the configuration has changed since, because a reload ends manual scaling.
     """
     document = _read_and_delete(directory / SCALE_FILE_NAME)
     parts: list[JsonObject] = []

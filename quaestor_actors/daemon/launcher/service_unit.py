@@ -25,7 +25,7 @@ def find_systemctl_start_command(launcher_pid: int) -> str | None:
 def build_systemctl_start_command(cgroups: str, environ: Mapping[str, str], launcher_pid: int) -> str | None:
     """Build the `systemctl` command that starts a process's service, or None if systemd did not start it.
 
-    A process that the service has started in turn does not count.
+    The result is also None for a mere descendant of a service, which systemd did not start directly.
 
     Args:
         cgroups: the process's control groups, as in cgroups(7).

@@ -1,6 +1,7 @@
-"""Chooses whether a launcher starts with the configuration files or with the configuration in force.
+"""Chooses whether a launcher starts with the configuration files or with the one that last ran.
 
-Files that a running cluster would refuse do not replace its configuration at a restart or a reboot either.
+If a running cluster would refuse the files, for example because of errors, they are also refused after a restart or a
+reboot, and the configuration that was last in force is used.
 """
 
 from __future__ import annotations
@@ -26,9 +27,9 @@ from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.directory_names import build_stable_path, find_current_directory
 
 OPEN_CONFIG_FILE_TIMEOUT_S = 30.0
-"""The seconds that a launcher waits for a configuration file that is still being written.
+"""The seconds that a starting launcher waits for a configuration file that is still being written.
 
-It waits only if it has no configuration in force.
+It waits only if there is no earlier configuration that it could start with instead.
 """
 _POLL_INTERVAL_S = 0.2
 
@@ -109,9 +110,9 @@ class LaunchCommand:
     def _read_configuration_in_force(
         self, files: ConfigurationReading | ConfigError, *, is_unfinished: bool
     ) -> ConfigurationReading | None:
-        """Load the configuration last in force for this directory, or return None if it is not needed.
+        """Load the configuration that last ran from this directory, as a fallback for unusable files.
 
-        It is None if there is no such configuration, or if the files are equivalent to it.
+        The result is None if there is no such configuration, or if the files are equivalent to it.
 
         Raises:
             ConfigError: the files have errors, and the configuration in force may be usable in a moment.
@@ -159,7 +160,10 @@ class LaunchCommand:
         return [name for name in names if bool(STANDALONE_BALANCER_PATTERN.fullmatch(name)) == self.is_balancer]
 
     def _find_reason_to_refuse_files(self, files: ConfigurationReading, in_force: ConfigurationReading) -> str:
-        """Return why a running cluster would refuse valid configuration files, or empty if it would not."""
+        """Return why files without errors must still not replace the configuration in force, or an empty string.
+
+        The reasons are those for which a running cluster refuses a reload, such as an emptied file or a taken port.
+        """
         if self.directory is None and not _is_same_directory(files.configuration.folder, find_current_directory()):
             # These are the files of the sample.
             return (
@@ -215,9 +219,9 @@ def _wait_for_config_or_error(reader: ConfigurationReader) -> ConfigurationReadi
 
 
 def _find_configuration_in_force(cluster: str) -> Configuration | None:
-    """Return the last configuration in force of a stopped cluster, with its secrets, or None.
+    """Return the configuration that a stopped cluster last ran, with its secrets.
 
-    It is None if there is no such configuration, or if the cluster has a launcher.
+    Return None if the cluster's history has none, or if the cluster is running.
     """
     runtime = runtime_directory.find_runtime_base_directory(os.environ) / cluster
     logs = runtime_directory.find_default_log_directory(os.environ, cluster)

@@ -22,7 +22,7 @@ class StopRecord:
     signal: str = "SIGTERM"
     """The name of the signal that asks the agent's members to stop."""
     within_s: float = 45.0
-    """The seconds from the stop signal to SIGKILL. The default is that of a cluster."""
+    """The seconds from the stop signal to SIGKILL. The default equals a cluster's default stop timeout."""
     rank: int = 0
     """The agent's position in the stop order, where lower ranks stop first."""
     ends_with_cluster: bool = False
@@ -56,9 +56,9 @@ def serialize_stop_records(agents: Iterable[AgentSpec], *, shutdown_deadline_s: 
 
 
 def read_stop_records(directory: Path) -> dict[str, StopRecord]:
-    """Read each agent's stop settings from a cluster's runtime directory, or return none if unavailable.
+    """Read each agent's stop settings from a cluster's runtime directory.
 
-    An earlier version has left none.
+    The result is empty if the file cannot be read, for example because an older quaestor did not write it.
     """
     try:
         document = json.loads((directory / STOP_FILE_NAME).read_text(encoding="utf-8"))

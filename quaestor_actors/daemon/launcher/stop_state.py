@@ -22,7 +22,7 @@ from quaestor_actors.daemon.launcher.signals import LauncherTerminal, SignalPipe
 SHUTDOWN_MARGIN_S = 15.0
 """The extra seconds that the actor tree gets to stop before it is killed.
 
-They are added to the members' own deadline, and to the time that the tree needs for their number.
+They come on top of the members' stop timeouts, and of an allowance that grows with the number of members.
 """
 STOP_SIGNALS = frozenset({signal.SIGTERM, signal.SIGINT})
 

@@ -15,9 +15,9 @@ MAX_SYSTEM_LOG_BYTES = 10_000_000
 """The size in bytes above which the actors' log is rotated to `system.log.1`."""
 CHECK_INTERVAL_S = 1.0
 ROTATION_RETRY_S = 30.0
-"""The seconds before a failed rotation is retried, because each attempt copies the file.
+"""The seconds before a failed rotation is retried, which are many because each attempt copies the file.
 
-Output in memory does not wait that long.
+Output that is buffered in memory is written back to the file without waiting for this delay.
 """
 
 
@@ -25,9 +25,9 @@ class SystemLog:
     """The log file that all actors of one tree write to, which the launcher rotates and repairs."""
 
     def __init__(self, path: Path, admin: ProcessId, report: Callable[[str], None]) -> None:
-        """Start managing the log file that the actor system's administrator process has open.
+        """Start managing the actors' log file, which the process `admin` has open.
 
-        `report` gets lines for the user.
+        `report` is the function that prints a line for the user.
         """
         self._path = path
         self._file = MemberLogFile(path, admin)
@@ -56,7 +56,7 @@ class SystemLog:
             self._has_failed = True
 
     def close(self) -> None:
-        """Write out the last buffered output after the actors have ended, and close the log file."""
+        """Check and rotate the log file one last time after the actors have ended, and close it."""
         self._next_check_at = 0.0
         self.maintain()
         self._file.close()

@@ -26,11 +26,10 @@ from quaestor_actors.daemon.root.child_plans import preload_actor_modules
 
 TREE_FAILURE_WINDOW_S = 60.0
 MAX_IMMEDIATE_TREE_RESTARTS = 5
-"""The number of times that a failed actor tree is restarted without delay within the failure window.
+"""The number of failures within `TREE_FAILURE_WINDOW_S` after which the actor tree still restarts at once.
 
-After that, the delays grow.
-
-There is no limit: no process is above the launcher, and members without a supervisor are the worst that can happen.
+Further restarts get growing delays. The launcher never gives up, because nothing would restart the launcher, and the
+members would be left without supervisors.
 """
 TREE_RESTART_BACKOFF = Backoff(cap_s=5.0)
 

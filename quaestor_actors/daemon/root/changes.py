@@ -18,7 +18,7 @@ from quaestor_actors.core.tree.cluster_agents import ClusterAgents
 
 
 class PlannedScaling(NamedTuple):
-    """The specification, pending change and plan that would result from scaling an agent."""
+    """The result of scaling an agent: the new configuration, the updated change on trial, and the plan."""
 
     desired_spec: ClusterSpec
     change: ConfigurationChange | None
@@ -26,14 +26,15 @@ class PlannedScaling(NamedTuple):
 
 
 class ConfigurationChangeRunner:
-    """Tracks the specification that the launcher wants, and the root's progress in rolling it out."""
+    """Rolls out the configuration that the launcher has sent, and tracks the progress of that change."""
 
     def __init__(
         self, desired_spec: ClusterSpec, change: ConfigurationChange | None, removed: Iterable[AgentSpec]
     ) -> None:
-        """Create the runner with the desired specification.
+        """Create the runner with the configuration to roll out.
 
-        `removed` are the agents whose members an earlier root may have left running.
+        `removed` are agents that are no longer configured, but whose members may still run from before the root
+        started.
         """
         self.desired_spec = desired_spec
         self.progress: ChangeProgress | None = None
@@ -45,7 +46,7 @@ class ConfigurationChangeRunner:
 
     @property
     def change(self) -> ConfigurationChange | None:
-        """The configuration change that is being rolled out, or None if the desired specification is good."""
+        """The configuration change that is being rolled out, or None if no change is on trial."""
         return None if self.progress is None else self.progress.change
 
     @property
@@ -58,9 +59,9 @@ class ConfigurationChangeRunner:
     def set_desired_spec(
         self, desired_spec: ClusterSpec, change: ConfigurationChange | None, cluster: ClusterAgents
     ) -> None:
-        """Set the specification to roll out from now on.
+        """Set the configuration to roll out from now on.
 
-        `cluster` has the agents' last reports.
+        `cluster` holds the last reported state of each agent, which shows which one-off steps are still running.
         """
         if (before := self.progress) is not None and (change is None or change.number != before.change.number):
             self.unfinished_one_off_runs = {
@@ -74,13 +75,13 @@ class ConfigurationChangeRunner:
     ) -> None:
         self.desired_spec, self._interim_spec = desired_spec, interim.build_interim_spec(desired_spec, change)
         self.configured_agents = frozenset(agent.agent_type for agent in self._interim_spec.agents)
-        """The names of the agents in the desired or the last good specification."""
+        """The names of the agents in the new configuration, plus those that the change on trial removes."""
         self.progress = progress.sync_progress(
             self.progress, change, awaited_one_offs=tuple(sorted(self.unfinished_one_off_runs))
         )
         last_good_agents = () if change is None or change.previous_spec is None else change.previous_spec.agents
         self.last_good_agents = interim.index_by_type(last_good_agents)
-        """The agents of the last good specification by name, while a change is on trial."""
+        """The agents of the last good configuration by name, or empty if no change is on trial."""
         for agents in (*previous, last_good_agents):
             self._agents_being_removed = leaving.update_removed_agents(
                 self._agents_being_removed, agents, self._interim_spec, desired_spec
@@ -89,9 +90,10 @@ class ConfigurationChangeRunner:
     def advance(
         self, cluster: ClusterAgents, agents: Iterable[AgentSpec], unplaced: Container[str]
     ) -> tuple[set[str], ChangeVerdict | None]:
-        """Advance the configuration change, and return the agents whose plans changed and any new verdict.
+        """Advance the configuration change according to the agents' last reports.
 
-        The agents' last reports determine the progress.
+        Return the names of the agents whose supervisors need a new plan, and the verdict if the trial has just reached
+        one.
         """
         if (before := self.progress) is None:
             return set(), None
@@ -154,9 +156,9 @@ class ConfigurationChangeRunner:
         return bool(finished) or len(before) != len(self.unfinished_one_off_runs)
 
     def update_hold_reasons(self, cluster: ClusterAgents, supervised: Iterable[str]) -> set[str]:
-        """Recompute which agents must not start yet, and return those for which that has changed.
+        """Recompute why each agent's members must not start yet, and return the agents whose reason changed.
 
-        `supervised` are the agents that have a supervisor.
+        `supervised` names the agents that currently have a supervisor.
         """
         before = self.hold_reasons
         if self._agents_being_removed.renamed_pairs:

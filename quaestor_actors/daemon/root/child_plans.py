@@ -1,9 +1,9 @@
-"""Builds the specification and first message of each of the root's child actors.
+"""Decides which child actors the root has, and builds the settings and first message of each.
 
-They come from the cluster specification that is in force at that moment.
+They are derived from the configuration that is in force at that moment.
 
-An actor that not every cluster has is imported with its plan. All actors are forked from the root, and each of them
-would carry these modules.
+The modules of optional actors are imported only when such an actor is planned. All actors are forked from the root, so
+an import at the top would cost memory in each of them.
 """
 
 from __future__ import annotations
@@ -96,7 +96,7 @@ def has_health_checks(agents: Iterable[AgentSpec]) -> bool:
 def preload_actor_modules(spec: ClusterSpec) -> None:
     """Import the modules that this cluster's actors need for gRPC and TLS, before the actors are forked.
 
-    The launcher does so once, and each root and its children share the modules.
+    The launcher calls this, so that all forked actors share the memory of these modules.
     """
     if has_health_checks(agent for agent in spec.agents if not agent.is_builtin_balancer):
         import quaestor_actors.actors.agent.prober  # noqa: PLC0415
@@ -129,13 +129,16 @@ class ChildActorPlanner:
         self.spec = self.changes.running_spec
         self._may_agent_start = may_agent_start
         self.one_off_step_permissions: Mapping[str, StepClaimStatus] = {}
-        """The coordinator's fencing token and decision for each floating one-off step, by agent name."""
+        """Whether each floating one-off step may run on this host, with its fencing token, by agent name."""
         self.initial_agent_plans: dict[str, AgentPlan] = {}
         """The plan that each agent's supervisor got at its start."""
         self.grant_number = 0
         """The number of the coordinator's last assignment of floating members, which `spec` reflects."""
         self._has_ever_had_agents = bool(start.removed_agents)
-        """Whether this root has ever had an agent, including removed ones whose members may have to be stopped."""
+        """Whether this root has ever had an agent, so that the supervisors' carrier is needed.
+
+        Removed agents count, too, because their members may still have to be stopped.
+        """
         self._has_ever_had_health_checks = has_health_checks(start.removed_agents)
         """Whether any agent of this root has ever had a health check, so that the prober is needed."""
 
@@ -208,7 +211,10 @@ class ChildActorPlanner:
         return plans
 
     def plan_removed_agent_supervisors(self) -> list[ChildActorPlan]:
-        """Return plans for the supervisors of removed agents that have left a state file, to stop their members."""
+        """Return plans for supervisors whose only task is to stop the members of agents that were removed.
+
+        Only agents that still have a state file get one.
+        """
         left = {format_supervisor_name(each.agent_type): each for each in self._removed_agents}
         return [
             self._plan_agent_supervisor(name, agent, rank=0, margin_s=STOP_MARGIN_PER_MEMBER_S * agent.process_count)
@@ -269,9 +275,9 @@ class ChildActorPlanner:
         )
 
     def find_supervisors_with_leftovers(self) -> frozenset[str]:
-        """Return the supervisors that may still have members which must end with the cluster.
+        """Return the names of the supervisors that may have running members which must stop with the cluster.
 
-        A supervisor may have members if it has a state file.
+        An agent is assumed to have running members as long as its state file exists.
         """
         ending = (each for each in self.agents.items() if each[1].shutdown_action is ShutdownAction.KILL)
         return frozenset(name for name, agent in ending if self._get_state_path(agent).exists())
@@ -294,7 +300,8 @@ class ChildActorPlanner:
     ) -> ChildActorPlan:
         """Build the plan from which one child actor is created.
 
-        `stop_s` is the time that the child's own work may need at a stop.
+        `stop_s` is the time in seconds that the child may need to finish its work when it is stopped, such as stopping
+        its members.
         """
         keeps_processes = stop_s is not None
         spec = ChildSpec(
@@ -529,9 +536,10 @@ class ChildActorPlanner:
 
 
 def _find_member_control_plane(spec: ClusterSpec) -> ControlPlaneTarget | None:
-    """Return the xDS control plane that members should use, or None if there is none that they can use.
+    """Return the xDS control plane that the members' gRPC clients should connect to, or None.
 
-    They cannot use a balancer that asks clients for a certificate.
+    The result is None if no balancer serves xDS, or if the balancer requires client certificates, because members
+    cannot use it then.
     """
     balancer = spec.balancer
     if balancer is None or balancer.xds is None or balancer.enforce_mutual_tls:

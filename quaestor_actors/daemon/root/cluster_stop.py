@@ -45,7 +45,7 @@ class ClusterStopper:
     def stop_on_request(self, request: EndRequest) -> EndReply:
         """Stop the cluster at an operator's request.
 
-        A second request alone changes nothing.
+        If it is already stopping, the request has an effect only if it adds `force` or asks to stop all members.
         """
         if self._children.state.is_stopping and not request.with_members and not request.force:
             return EndReply(request_id=request.request_id)
@@ -60,7 +60,7 @@ class ClusterStopper:
         return EndReply(request_id=request.request_id)
 
     def stop_because_agents_ended(self, reason: str, *, has_failed: bool) -> None:
-        """Stop the cluster because an essential agent has given up, or the significant agents are done."""
+        """Stop the cluster because agents that it cannot run without have been given up or have finished."""
         self._owner.log.warning("the cluster stops: %s", reason)
         self._tree_subscribers.launcher.send(ClusterEnding(reason=reason, has_failed=has_failed))
         self.stop_children(reason, force=False, has_failed=has_failed)

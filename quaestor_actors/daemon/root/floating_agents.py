@@ -57,9 +57,9 @@ class FloatingAgentManager:
         terms: LeaseTermFile,
         events: RootEventRecorder,
     ) -> None:
-        """Start with the floating members that the coordinator last assigned to this host, if still valid.
+        """Create the manager, and restore from a file which floating members this host may run.
 
-        Otherwise no floating member is assigned at first.
+        If that saved permission is missing or has expired, no floating member runs until the coordinator assigns one.
         """
         self._owner = owner
         self._events = events
@@ -84,7 +84,8 @@ class FloatingAgentManager:
         self._one_off_step_results: dict[Slot, StepRunResult] = {}
         """The results of the floating one-off steps that ran on this host.
 
-        A result outlives its supervisor or agent, because the store must get it.
+        A result is kept even after its agent is removed or its supervisor ends, because it must still be written to
+        etcd.
         """
         self._update_one_off_step_permissions()
         self._last_report: RunningMembersChanged | None = None
@@ -97,11 +98,10 @@ class FloatingAgentManager:
         return with_granted_members(spec, self._grant.token_by_member)
 
     def find_unplaced_agents(self) -> set[str]:
-        """Return the floating agents that have members which are not placed yet, or not yet taken on here.
+        """Return the floating agents with a member that has no host yet, or that this host has not accepted yet.
 
-        This host reports them only as far as it can know that.
-
-        Another coordinator may be of version 0.2, and then places an agent only when its own host has changed.
+        The result is empty unless this host is the coordinator and can reach etcd. A coordinator on another host is not
+        waited for: it may run quaestor 0.2, which places an agent only after its own host has got the change.
         """
         view, host = self.view, self._plans.spec.host
         if view is None or view.trouble or view.coordinator != host:
@@ -153,7 +153,8 @@ class FloatingAgentManager:
     def _update_one_off_step_permissions(self) -> set[str]:
         """Update whether each floating one-off step may run here, and return the agents for which it changed.
 
-        The claims and answers of the steps go into their plans.
+        The permissions are stored in the `ChildActorPlanner`, which includes them in the plans for the agents'
+        supervisors.
         """
         before, permits = self._plans.one_off_step_permissions, {}
         for slot in self._list_one_off_step_slots():
@@ -176,7 +177,8 @@ class FloatingAgentManager:
     def send_job_history(self, agent: str) -> None:
         """Send a floating job's supervisor the job's history from etcd.
 
-        Call this after each plan, because the job ignores histories of other fencing tokens.
+        Call this each time after sending the supervisor a plan. The plan may bring a new fencing token, and the
+        supervisor ignores a history whose token differs from its own.
         """
         record, spec = (
             self._job_histories_in_etcd.get(Slot(agent, 1)),
@@ -186,9 +188,9 @@ class FloatingAgentManager:
             self._children.send(format_supervisor_name(agent), record)
 
     def on_agent_report(self, message: AgentChanged) -> None:
-        """Record which floating members an agent has taken on, and its job history and one-off step state.
+        """Record from a supervisor's report which grant it has applied, its job history and its one-off step.
 
-        A call of `notify_coordinator` follows.
+        The coordinator learns of these at the next call of `notify_coordinator`.
         """
         agent = parse_supervisor_name(message.agent)
         self._applied_grant_numbers[agent] = message.grant_number
@@ -254,7 +256,11 @@ class FloatingAgentManager:
         self._children.send(COORDINATOR, HostLeaving())
 
     def on_spec_changed(self, before: ClusterSpec) -> None:
-        """Tell the coordinator about changed floating agents, or restart it if its etcd has changed."""
+        """Update the coordinator after a configuration change.
+
+        It is restarted if the etcd connection settings have changed. Otherwise it gets the floating agents, if these
+        have changed.
+        """
         spec, coordinator = self._plans.spec, self._children.find_address(COORDINATOR)
         if coordinator is None:
             return

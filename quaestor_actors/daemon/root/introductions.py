@@ -52,7 +52,7 @@ class ChildActorConnector:
         self._registry_epoch = 0
         """A counter that grows each time an agent is connected to the registry or deregistered.
 
-        The registry orders the agents' messages by it.
+        Messages to the registry carry this number, so that it can ignore those of a replaced supervisor.
         """
         self._registered_supervisors: set[str] = set()
         """The supervisors that may have sent registrations to the registry."""
@@ -116,9 +116,10 @@ class ChildActorConnector:
 
 
 def _select_actors_to_connect(clients: Collection[str], *, server: str, new_child: str) -> Collection[str]:
-    """Return the actors that must be connected with a server actor after a child has started.
+    """Return which of the actors `clients` must be connected to the actor `server` after `new_child` started.
 
-    These are all clients if the child is the server itself, and otherwise at most the new child.
+    The server is the prober or the registry. If it is the one that started, all clients are returned. Otherwise only
+    the new child is, provided that it is a client.
     """
     if new_child == server:
         return clients

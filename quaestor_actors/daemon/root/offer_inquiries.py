@@ -27,9 +27,11 @@ from quaestor_actors.daemon.root.child_plans import HOSTS_ACTOR_NAME, REGISTRY_A
 WAKE_KEY = "offers"
 
 HOST_OFFER_REQUEST_TIMEOUT_S, AGENT_OFFER_REQUEST_TIMEOUT_S = HOST_REPLY_TIMEOUT_S / 2, HOST_REPLY_TIMEOUT_S * 1.5
-"""The seconds that the root waits for answers about offers, when another host or an agent has asked.
+"""The seconds that the root waits for its child actors to say whether locations are offered to clients.
 
-The timeout of the hosts actor lies between them, so each can name who is silent.
+The first applies if another host has asked, and the second if a supervisor on this host has. The hosts actor's own
+timeout lies between the two. So the innermost wait always ends first, and the reply can name the actor that did not
+answer.
 """
 
 
@@ -40,14 +42,15 @@ class _PendingOfferRequest:
     request: OffersRequest
     reply_to: ActorAddress | CarriedAddress
     timeout_objections: Mapping[str, str]
-    """The objection to report for each asked child actor if it does not answer in time."""
+    """For each asked child actor, the "not offered" reason to report if it does not answer in time."""
     child_answers: MultiHostRequest
 
 
 class OfferRequestAggregator:
     """Asks the root's children whether locations are offered to clients, and merges their answers.
 
-    The root passes its messages to `handle`, and calls `reply_to_finished_requests` for `WAKE_KEY`.
+    The root passes all requests and replies about offers to `handle`, and calls `reply_to_finished_requests` when its
+    timer `WAKE_KEY` fires.
     """
 
     def __init__(

@@ -63,9 +63,10 @@ class OperatorRequestRouter:
         commands: PendingCommands,
         directory: Path,
     ) -> None:
-        """Store the root's components to which requests are forwarded.
+        """Create the router with the parts of the root that it needs to forward requests.
 
-        `members` is the root's view of all members, which the root keeps current. `directory` is the runtime directory.
+        `members` maps each member's name to its status, and the root keeps it up to date. `directory` is the cluster's
+        runtime directory.
         """
         self._owner = owner
         self._plans = plans

@@ -35,15 +35,16 @@ class TreePublisher:
         self._agent_start_order = order
         self._floating_agents = floating_agents
         self._status_requests: list[tuple[str, ActorAddress]] = []
-        """The status requests that wait for the result of a liveness check of the supervisors' carrier.
+        """The status requests that wait while the root pings the process in which the supervisors run.
 
-        They are answered when the carrier has answered, or is late.
+        They are answered when that process has replied, or when the ping has timed out.
         """
 
     def queue_status_request(self, request: StatusRequest, sender: ActorAddress) -> None:
         """Queue a status request, and ping the supervisors' carrier and the prober to check that they work.
 
-        Their reports are passed on only after that.
+        The request is answered only after the pings, so that the reply does not show outdated states from a hanging
+        actor as current.
         """
         self._status_requests.append((request.request_id, sender))
         for name in (AGENTS_CARRIER_NAME, PROBER_ACTOR_NAME):

@@ -1,4 +1,4 @@
-"""Plans, applies and advances changes of a running cluster's specification, including scaling."""
+"""Plans configuration changes and scaling for a running cluster, and carries them out step by step."""
 
 from __future__ import annotations
 
@@ -25,9 +25,11 @@ from quaestor_actors.daemon.root.view import RootView
 
 
 class Reconfigurer:
-    """Handles the root's requests to plan, reload and scale, and advances the resulting changes.
+    """Handles the root actor's requests to plan a configuration change, reload the configuration, or scale an agent.
 
-    It finds the next specification, tells the launcher, and hands the specification to the `SpecApplier`.
+    It works out the new configuration, reports the change to the launcher, has the `SpecApplier` apply it, and
+
+    starts each further step of the change when it is due.
     """
 
     def __init__(
@@ -51,10 +53,10 @@ class Reconfigurer:
         self._floating_agents = floating_agents
         self._applier = applier
         self._reloads_received = 0
-        """The number of new specifications (`ReloadSpec` messages) that the root has received."""
+        """The number of `ReloadSpec` messages, each with a configuration, that the launcher has sent the root."""
 
     def plan(self, request: PlanRequest, ports: PortOperations) -> PlanReply:
-        """Return what a specification would change."""
+        """Return the plan of what the configuration in the request would start, stop, replace or change."""
         fill_missing_fields(request.spec)
         done = {
             name
@@ -66,7 +68,7 @@ class Reconfigurer:
         return PlanReply(request_id=request.request_id, plan=planned.plan)
 
     def reload(self, message: ReloadSpec) -> None:
-        """Put a specification from the launcher in force, unless its plan says that the change is refused."""
+        """Apply a configuration that the launcher has sent, unless the plan for it contains a refusal."""
         self._reloads_received += 1
         if not message.is_same_spec:
             self._view.reload_count += 1
@@ -98,7 +100,7 @@ class Reconfigurer:
         return ScaleReply(request_id=request.request_id, plan=scaled.plan)
 
     def advance_change(self) -> None:
-        """Start the next steps of the configuration change, and send the launcher the verdict once there is one."""
+        """Start the configuration change's next steps, and tell the launcher once its trial has a verdict."""
         if self._children.state.is_stopping:
             return
         if self._changes.forget_finished_runs(self._agent_start_order.state, self._view.members):
@@ -115,6 +117,6 @@ class Reconfigurer:
             self.publish_configuration(current)
 
     def publish_configuration(self, configuration: ConfigurationView) -> None:
-        """Publish the latest configuration's state to subscribers, with the current step of its change."""
+        """Tell the subscribers the status of the latest configuration, and which step its change is in."""
         step = self._changes.describe_step(configuration.number) or ""
         self._tree_subscribers.notify(self._view.set_configuration(replace(configuration, step=step)))

@@ -70,7 +70,7 @@ class RootSupervisor(ProcessActor):
         super().__init__()
         self._has_components = False
         self._has_unpublished_changes = False
-        """Whether there are changes that the launcher, the coordinator or the registry may have to be told."""
+        """Whether the tree has changed since it was last published to the launcher, coordinator and registry."""
 
     def receive(self, message: object, sender: ActorAddress) -> None:  # noqa: C901, PLR0912, PLR0915 - a table
         """Dispatch a message to the component of the root that handles it."""
@@ -189,7 +189,7 @@ class RootSupervisor(ProcessActor):
         self.send(launcher, ActorReady(identity=self.identity, pid=os.getpid()))
 
     def _create_components(self, start: StartRoot) -> ChildActorPlanner:
-        """Create the root's components, and return the planner of its child actors."""
+        """Create the objects to which the root dispatches messages, and return the `ChildActorPlanner`."""
         events, commands = self._events, PendingCommands()
         plans = ChildActorPlanner(start, may_agent_start=lambda agent: self._agent_start_order.may_start(agent))
         self._children = children = ChildActors(

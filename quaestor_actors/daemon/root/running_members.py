@@ -25,12 +25,12 @@ if TYPE_CHECKING:
 def describe_members(
     members: Iterable[MemberView], completed_agents: Container[str], new_spec: ClusterSpec, ports: PortOperations
 ) -> dict[str, RunningMember]:
-    """Return the facts about each member that the plan of a configuration change needs, by member name.
+    """Return, by member name, what planning a change needs to know of each member, such as its state and port.
 
     Args:
         members: the members as their supervisors have reported them.
         completed_agents: the agents that have done their work.
-        new_spec: the specification to plan for.
+        new_spec: the configuration to plan for.
         ports: answers whether a port can be shared.
     """
     agents, found = index_by_type(new_spec.agents), {}

@@ -1,4 +1,4 @@
-"""Puts a cluster specification in force by creating, configuring, replacing and removing the root's child actors."""
+"""Puts a configuration in force by creating, configuring, replacing and removing the root's child actors."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ _REPLACEMENT_REASON = "its configuration changed"
 
 
 class SpecApplier:
-    """Updates the root's child actors, and its records of them, to match a cluster specification."""
+    """Creates, reconfigures, replaces and removes the root's child actors to match a new configuration."""
 
     def __init__(
         self,
@@ -60,9 +60,9 @@ class SpecApplier:
         self._commands = commands
 
     def apply(self, desired_spec: ClusterSpec, change: ConfigurationChange | None, *, by: str = "") -> None:
-        """Start bringing the cluster into line with a desired specification.
+        """Start changing the running agents and actors so that they match the configuration `desired_spec`.
 
-        `by` is the operator who has scaled an agent.
+        If the change comes from scaling an agent, `by` names the operator who asked for it.
         """
         before, balancers_before, actors_before = self._plans.spec, self._plans.balancers, self._plans.user_actors
         plans_before = {name: self._plans.build_agent_plan(name) for name in self._plans.agents}
@@ -82,12 +82,12 @@ class SpecApplier:
             self._owner.send(self._owner.myAddress, SetLogLevel(level=spec.log_level))
 
     def make_members_end_with_cluster(self) -> None:
-        """Make all members end with the cluster, whatever their configuration says."""
+        """Override the configuration so that every member is stopped when the cluster shuts down."""
         change = edit_previous_spec(self._changes.change, with_all_members_killed)
         self.apply(with_all_members_killed(self._changes.desired_spec), change)
 
     def update_hold_reasons(self) -> set[str]:
-        """Update the reasons why agents must wait, and return the agents that have begun or ceased to wait."""
+        """Recompute why a change keeps agents waiting, and return the agents that began or ceased to wait."""
         supervisors = chain(self._children.state.children, self._plans.agents)
         return self._changes.update_hold_reasons(self._order.state, map(parse_supervisor_name, supervisors))
 

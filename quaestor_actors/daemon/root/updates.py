@@ -23,9 +23,11 @@ class UpdateSender:
     """Sends the root's messages to one receiver in order, and merges changes while the receiver is busy."""
 
     def __init__(self, owner: TreeActor, receiver: ActorAddress, *, key: str) -> None:
-        """Start with no unsent changes.
+        """Create a sender for one receiver, with no queued changes.
 
-        The owner calls `wake` when its wakeup with `key` is due.
+        The sender sets a timer named `key` on the root actor `owner`. When that timer expires, the root must call
+
+        `send_queued_changes_when_ready`.
         """
         self._owner = owner
         self._receiver = receiver
@@ -82,7 +84,7 @@ class TreeSubscribers:
     def remove_ended_children(self) -> None:
         """Unsubscribe the child actors that no longer run.
 
-        Their next incarnations subscribe again.
+        An actor that is restarted subscribes again.
         """
         self._senders = {name: each for name, each in self._senders.items() if self._children.find_address(name)}
 
@@ -98,7 +100,7 @@ class TreeSubscribers:
             sender.send(message)
 
     def wake(self, key: str) -> bool:
-        """Retry the queued changes of the subscriber with this wakeup key, and return whether there is one."""
+        """Retry sending to the subscriber whose timer `key` has expired; return False if the key is unknown."""
         sender = self.launcher if key == _LAUNCHER_WAKE_KEY else self._senders.get(key)
         if sender is not None:
             sender.wake()
@@ -106,9 +108,11 @@ class TreeSubscribers:
 
 
 def _merge_changes(before: TreeChanged, after: TreeChanged) -> TreeChanged | None:
-    """Merge two tree changes into one, or return None if that would lose their order.
+    """Merge two consecutive tree changes into one, or return None if they must be sent separately.
 
-    The order can be lost because removals apply after `members`.
+    That is the case if the first removes a member that the second adds again: within one change, a receiver applies
+
+    the removals last.
     """
     if before.gone and {member.member for member in after.members} & set(before.gone):
         return None

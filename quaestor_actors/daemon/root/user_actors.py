@@ -30,7 +30,7 @@ class UserActorManager:
     """Locates, reports and replaces the user actors of one root."""
 
     def __init__(self, owner: TreeActor, plans: ChildActorPlanner, children: ChildActors) -> None:
-        """Keep references to the root's plans and children, which the root itself updates."""
+        """Store the root actor, its planner and its child actors, which the root keeps up to date."""
         self._owner = owner
         self._plans = plans
         self._children = children
@@ -43,9 +43,9 @@ class UserActorManager:
             self._owner.send(sender, self._locate_on_this_host(message.name, message.request_id))
 
     def build_agent_reports(self, cluster: ClusterAgents) -> list[AgentReported]:
-        """Return an agent report for each user actor whose phase has changed.
+        """Return a report for each user-defined actor whose phase (running, done or given up) has changed.
 
-        `core.tree.cluster_agents` treats user actors as agents.
+        The reports are those of agents, because `core.tree.cluster_agents` treats these actors as agents.
 
         Args:
             cluster: the last known state.

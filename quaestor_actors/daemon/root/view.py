@@ -1,4 +1,4 @@
-"""Builds the root's view of the supervision tree for status output, and tracks what the launcher already knows."""
+"""Builds the status of the supervision tree from actors' reports, and finds what changed since it was sent."""
 
 from __future__ import annotations
 
@@ -44,9 +44,9 @@ from quaestor_actors.daemon.root.events import RootEventRecorder
 
 SILENCE_CHECK_WAKE_KEY = "silence"
 _ETCD_WAIT_STATES = frozenset({MemberState.STARTING, MemberState.SERVING, MemberState.BACKING_OFF, MemberState.FAILED})
-"""The states in which the etcd member displays the keeper's reason instead of its own.
+"""The states in which the status of etcd's process shows the keeper's explanation of an outage as its reason.
 
-Without a majority, etcd still passes its health check.
+They include `serving`, because an etcd server without a majority still passes its health check.
 """
 
 
@@ -64,15 +64,15 @@ class RootView:
         events: RootEventRecorder,
         configuration: ConfigurationView | None,
     ) -> None:
-        """Start with the status of the latest configuration, and with no reports."""
+        """Create a builder that has no reports from child actors yet, only the latest configuration's status."""
         self._root = root
         self._plans = plans
         self._children = children
         self._events = events
         self.members: dict[str, MemberView] = {}
-        """The members as their supervisors have last reported them.
+        """The state of each member as its supervisor last reported it, by member name.
 
-        Status output gets them from `build_tree_view` and `detect_silent_actors`.
+        For status output use `build_tree_view` or `detect_silent_actors`, which allow for unresponsive supervisors.
         """
         self._reporter_incarnations: dict[str, int] = {}
         """The incarnation of each supervisor at the time of its last report."""
@@ -122,9 +122,9 @@ class RootView:
         return TreeChanged(locations=message.locations)
 
     def apply_registry_report(self, registry: RegistryView) -> TreeChanged | None:
-        """Store the registry's report, and return it as a tree change, or None if only its counters changed.
+        """Store the registry's status report, and return a tree change for it unless only its counters changed.
 
-        The counters change all the time.
+        The counters change all the time, so they alone are not published.
         """
         before, self._registry = self._registry, registry
         if before is not None and _summarize_registry(before) == _summarize_registry(registry):
@@ -133,21 +133,23 @@ class RootView:
         return TreeChanged(registry=registry)
 
     def apply_port_report(self, message: ListenStatusReported) -> TreeChanged:
-        """Return a tree change that announces where an actor listens, or why it cannot listen."""
+        """Return a tree change with a message on the address that an actor listens on, or why it cannot."""
         if message.error:
             self._events.record_listen_error(message.name, message.error)
         return TreeChanged(said=(message.error or f"{message.name} on {message.address}",))
 
     def set_configuration(self, configuration: ConfigurationView) -> TreeChanged:
-        """Store the status of the latest configuration, and return it as a tree change."""
+        """Store the status of the latest configuration, and return the `TreeChanged` message that announces it."""
         self._events.record_configuration_result(self.configuration, configuration)
         self.configuration = configuration
         return TreeChanged(configuration=configuration)
 
     def detect_silent_actors(self) -> TreeChanged | None:
-        """Check for unresponsive actors, and return the members whose state became unknown or known again.
+        """Check whether the supervisors and the prober respond, and return the resulting changes of members.
 
-        The root gets the wakeup `SILENCE_CHECK_WAKE_KEY` when the next check is due.
+        A member's state is unknown while its supervisor, or the prober that checks its health, does not respond.
+
+        The next check is scheduled with the root's timer `SILENCE_CHECK_WAKE_KEY`.
         """
         children = self._children.state.children
         if not children.keys() >= self._reporter_incarnations.keys():
@@ -188,7 +190,7 @@ class RootView:
 
     @property
     def awaits_liveness_reply(self) -> bool:
-        """Whether a liveness check of the supervisors' process or of the prober is awaiting its reply."""
+        """Whether a ping to the process that runs the supervisors, or to the prober, is still unanswered."""
         return self._carrier_silence.is_carrier_ping_pending or self._prober_silence.is_carrier_ping_pending
 
     def _depends_on_prober(self, member: MemberView) -> bool:
@@ -223,7 +225,7 @@ class RootView:
             self._recent_restarts.pop(name, None)
 
     def remove_members_without_agent(self) -> TreeChanged | None:
-        """Remove the members whose supervisor is gone for good, and return the tree change, if any."""
+        """Forget the members whose supervisor was removed, and return the change that announces it, or None."""
         agents = self._children.state.children
         if agents.keys() >= self._last_children.keys():
             return None
@@ -252,9 +254,11 @@ class RootView:
         return TreeChanged(actors=changed_actors, agents=changed_agents)
 
     def _collect_changed_actors(self) -> dict[str, ActorView]:
-        """Return the actors whose views may have changed, and remove those that are gone.
+        """Return the views of the child actors that may have changed, and forget the actors that were removed.
 
-        It runs after each message of each actor, so it skips everything that is still the same object.
+        This runs after every message from a child actor. To be fast, it skips each actor whose record is the same
+
+        object as in the last call.
         """
         children, seen = self._children.state.children, self._last_children
         changed = [child for name, child in children.items() if seen.get(name) is not child]
@@ -377,7 +381,7 @@ def _get_supervisor_name(member: str) -> str:
 
 
 def _summarize_registry(registry: RegistryView) -> tuple[str, bool, str]:
-    """Return the part of a registry's view whose changes the launcher and the notifier need."""
+    """Return the fields of the registry's status whose changes are published to the launcher and the notifier."""
     return registry.state, registry.size_bytes is None, registry.space_warning
 
 

@@ -1,7 +1,8 @@
-"""Evaluates the exports of a JavaScript file statically, from its syntax tree, without running it.
+"""Works out what a JavaScript file exports from its syntax tree, without running the file.
 
-It follows constants, literals, spreads, simple functions and the usual helpers for paths and variables. Every other
-expression is `Unknown`.
+It understands constants, literals, spreads, simple functions, and Node.js's usual helpers for paths and environment
+
+variables. Every other expression evaluates to an `UnknownValue`.
 """
 
 from __future__ import annotations
@@ -60,7 +61,7 @@ class _JavaScriptClosure:
 def read_javascript(source: SourceFile, *, is_expression: bool = False) -> JavaScriptModule:
     """Statically evaluate a JavaScript file, and return what it exports.
 
-    With `is_expression` the file is one value, as in JSON with comments.
+    Set `is_expression` if the file holds only a single value, as a JSON file with comments does.
 
     Raises:
         ConfigError: the file is not JavaScript, or takes too many steps.
@@ -287,9 +288,9 @@ class _StaticEvaluator:
         return entries
 
     def _evaluate_object_entry(self, part: SyntaxNode, scope: Scope) -> tuple[str | None, Any]:
-        """Evaluate one entry of an object literal, and return its name and value.
+        """Evaluate one entry of a JavaScript object literal, and return its key and value.
 
-        The name is None if the value is to be spread.
+        The key is None for a spread such as `...other`, and for an entry whose key cannot be determined.
         """
         match part.type, _list_children(part):
             case "shorthand_property_identifier", _:

@@ -32,9 +32,9 @@ class NodeJsBuiltin:
 
 
 class _NumericPlaceholder(str):
-    """A string with variable placeholders that stands for a JavaScript number.
+    """A JavaScript number that comes from an environment variable, held as a string with a placeholder.
 
-    `+` does not concatenate it with another number.
+    The separate type keeps `+` from treating it as a string and concatenating it with another number.
     """
 
     __slots__ = ()
@@ -50,7 +50,7 @@ def to_text(value: Any) -> str | None:
 
 
 def decode_escape(escape: str) -> str | None:
-    """Decode a JavaScript escape sequence, or return None if the character cannot be passed to a program."""
+    """Decode a JavaScript escape sequence, or return None for NUL, an octal escape or an invalid code point."""
     if code := re.fullmatch(r"\\[xu]\{?([0-9a-fA-F]+)\}?", escape):
         return chr(int(code[1], 16)) if 0 < int(code[1], 16) <= ord("\U0010ffff") else None
     return None if escape[1].isdigit() else _STRING_ESCAPES.get(escape[1], escape[1])

@@ -104,9 +104,9 @@ class _YamlTreeBuilder:
 
 
 def add_override_file(files: Sequence[Path]) -> Sequence[Path]:
-    """Return the compose files with the matching `.override` file added if there is one.
+    """Return the given compose files, plus an override file such as `compose.override.yml` if one exists.
 
-    It is added only to a single file with the usual name.
+    The override file is looked for only if a single file with a default name, such as `compose.yml`, was given.
     """
     if len(files) > 1 or files[0].stem not in {"compose", "docker-compose", "process-compose"}:
         return files

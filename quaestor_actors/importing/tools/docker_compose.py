@@ -224,9 +224,9 @@ def _map_paths_to_host(words: Sequence[str], mounts: Mapping[str, str]) -> list[
 def _translate_command(
     agent: ImportedAgent, settings: SourceSettings, working_directory: Path, result: ImportResult
 ) -> dict[str, str]:
-    """Set an agent's command and working directory from a service, and return the service's mounts.
+    """Set an agent's command and working directory from a compose service, and return the service's mounts.
 
-    The mounts are the directories of this machine that the container sees.
+    The mounts map each directory in the container to the directory on this machine that it stands for.
     """
     image, context = _read_service_dockerfile(agent, settings, working_directory, result)
     agent.image = image.base_image or _consume_image_name(settings)

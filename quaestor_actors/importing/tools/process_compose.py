@@ -71,7 +71,7 @@ class _ProjectSettings:
     def expand_text(self, names: Mapping[str, str] | None, text: str, _: SourceLine) -> str:
         """Expand the environment variables and the `{{.NAME}}` templates in a setting's text.
 
-        The templates are left alone if `names` is None.
+        The parameter `names` holds the value for each template name. If it is None, templates are not expanded.
         """
         text = interpolate_variables(text, self.dotenv_values) if self.expands_variables else text
         return text if names is None else _render_template(text, names)

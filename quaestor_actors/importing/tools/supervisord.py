@@ -22,9 +22,10 @@ from quaestor_actors.importing.source import SourceLine
 
 _DEFAULT_PRIORITY: Final = 999
 _MAX_DEPENDENCY_PAIRS: Final = 2500
-"""The maximum number of `dependsOn` entries to generate between two supervisord priority levels.
+"""The most `dependsOn` entries that the import generates between two supervisord priority levels.
 
-Each program of one priority waits for each program of the previous one. More pairs would bury the configuration.
+Each program gets one entry for each program of the previous level, so large levels would make the generated file
+unreadable.
 """
 
 _UNSUPPORTED_PROGRAM_SETTINGS: Final = {
@@ -335,7 +336,7 @@ def _add_priority_dependencies(tiers: list[list[tuple[ImportedAgent, SourceLine]
 def _may_exit_immediately(agent: ImportedAgent) -> bool:
     """Return whether an imported program may be a short task that exits right after its start.
 
-    The dependency condition `started` holds only while the program has a process.
+    Other programs must not depend on such a task, because the condition `started` holds only while it has a process.
     """
     return agent.get_key_value("restart") == "temporary" or (
         agent.get_key_value("restart"),

@@ -179,9 +179,10 @@ def _translate_environment(
 def _translate_env_file(
     agent: ImportedAgent, service: SourceSettings, item: SettingNode, result: ImportResult
 ) -> str | None:
-    """Return the path that an EnvironmentFile= setting names, for the agent's `envFile`.
+    """Translate systemd's EnvironmentFile= setting to a path for the agent's `envFile` key.
 
-    In systemd the file wins over Environment=, so the variables that it sets are removed from the agent.
+    Variables that the file sets are removed from the agent's own variables, because systemd prefers the file's values
+    to those of Environment=.
     """
     with service.catch_translation_errors("EnvironmentFile", item.origin):
         text = service.expand_node(item)

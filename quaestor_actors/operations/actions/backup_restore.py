@@ -52,8 +52,8 @@ class RestoreTarget:
 def open_restore_target(backup: Backup, cluster: Path | None) -> Iterator[RestoreTarget]:
     """Yield the target of a restore, with the cluster's etcd or else the etcd of the backup's groups.
 
-    Without members, this process joins the etcd that a program without settings would join, if that may be the right
-    one. So groups can be restored before they start.
+    If no member of these groups runs here, this process connects to the default etcd, provided that it may be the right
+    one. So groups can be restored before their members start.
 
     Raises:
         NotRunningError: the etcd of the groups is not known.
@@ -197,9 +197,11 @@ def _build_job_requests(jobs: Mapping[JobName, JobHistory]) -> Iterator[dict[str
 
 
 def wait_for_restored_cluster(directory: Path, plan: RestorePlan, timeout_s: float) -> list[str]:
-    """Wait until the cluster has applied a restore, and return the members that have not at the timeout.
+    """Wait until a restore has taken effect, and return the members on which it has not by the timeout.
 
-    A restore is applied when jobs are paused as in the backup, and no process has an old fencing token.
+    It has taken effect when each job is paused or resumed as in the backup, and each floating member has been
+
+    restarted to get a new fencing token.
     """
     give_up_at = time.monotonic() + timeout_s
     while True:

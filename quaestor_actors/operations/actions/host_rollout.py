@@ -39,9 +39,9 @@ from quaestor_actors.operations.waiting.polling import fetch_affected_hosts
 CONFIG_READ_TIMEOUT_S = 35.0
 """The seconds within which a launcher reads its configuration, or gives up."""
 MAX_CHANGE_REQUEST_ATTEMPTS = 3
-"""The maximum number of times that a change request is sent to a host whose plan digest keeps changing.
+"""The maximum number of attempts to start a change on a host that keeps answering that its plan is outdated.
 
-The request is repeated only while the operator's confirmation still holds.
+Another attempt is made only if the host's new plan is still covered by what the operator has confirmed.
 """
 
 
@@ -65,7 +65,7 @@ class HostRollout:
     directory: Path
     """The cluster's runtime directory on this host."""
     request: ConfigurationRequest
-    """The request that each host gets."""
+    """The request to change the configuration, which is sent to each host."""
     host_order: tuple[str, ...] = (THIS_HOST,)
     """The hosts that get the request, in order."""
     skipped_hosts: tuple[str, ...] = ()
@@ -138,7 +138,7 @@ def check_confirmed_plan_digest(rollout: HostRollout, plans: Mapping[str, Change
 def request_host_config_change(
     rollout: HostRollout, host: str, confirmed_plan: ChangePlan, command: str, *, is_binding: bool = True
 ) -> RequestedChange:
-    """Ask one host of a rollout to change its configuration, and return the change for which to wait.
+    """Ask one host to apply the new configuration, and return a `RequestedChange` that callers can wait for.
 
     Args:
         rollout: the rollout.
@@ -192,7 +192,7 @@ def _refresh_plan(rollout: HostRollout, host: str, confirmed_plan: ChangePlan) -
 
 
 def _reject_late_canary(request: ConfigurationRequest, plan: ChangePlan, before: TreeView | None) -> None:
-    """Reject a canary request if too many members already run the new configuration."""
+    """Refuse `--canary` if the change has already begun, and has reached more members than the canary allows."""
     canary = try_parse_canary(request.canary)
     # Another number of canaries is no new configuration. An agent named `canary` has `changes` in its action.
     is_new = any(each.subject != CANARY_ACTION_SUBJECT or each.changes for each in plan.actions)
@@ -203,9 +203,9 @@ def _reject_late_canary(request: ConfigurationRequest, plan: ChangePlan, before:
 
 
 def _is_canary_applicable(last: ConfigurationView) -> bool:
-    """Return whether a canary request refers to the most recent configuration.
+    """Return whether a canary request with no new changes still applies to the cluster's latest configuration.
 
-    It does not if an operator has completed that configuration, because nothing is new then.
+    It does not if an operator has applied that configuration and it has passed its trial: nothing is left to try out.
     """
     return last.result != ConfigurationOutcome.GOOD or last.how == FILES_SAVED_ORIGIN
 
@@ -213,9 +213,9 @@ def _is_canary_applicable(last: ConfigurationView) -> bool:
 def _build_wanted_configuration(
     request: ConfigurationRequest, plan: ChangePlan, before: TreeView | None, number: int
 ) -> WantedConfiguration:
-    """Return the configuration to wait for after the launcher has accepted a request.
+    """Return which configuration the command must wait for, and whether that must pass a trial.
 
-    It is a new configuration, or the one that the launcher had before.
+    `number` comes from the launcher's reply. It names a new configuration, or the latest one if nothing has changed.
     """
     wanted = WantedConfiguration(
         number=number,
@@ -237,7 +237,7 @@ def _send_request(
 ) -> dict[str, ConfigurationReply]:
     """Send a configuration request to hosts, and return each host's reply.
 
-    A reply has a refusal whenever the host has not done what was requested.
+    If a host refuses or does not answer, the field `refusal` of its reply says why.
     """
     if rollout.read_spec_for_legacy_launcher is not None:
         return {

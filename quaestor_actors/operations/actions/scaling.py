@@ -26,9 +26,9 @@ class ScaleOutcome:
     host: str = ""
     """The name of the agent's host, or an empty string for this host."""
     actions: tuple[PlanAction, ...] = ()
-    """The actions that the scaling plans for members.
+    """The planned actions on members, such as starting or stopping one, that the scaling causes.
 
-    There are none if the agent already has that number of members, or cannot have it.
+    The tuple is empty if the agent already has the requested number of members, or if the scaling was refused.
     """
     goals: tuple[MemberGoal, ...] = ()
     refusal: str = ""
@@ -87,7 +87,7 @@ def _split_agent_and_host(text: str, here: str) -> tuple[str, str]:
 def _find_agent_host(directory: Path, other_host: str, agent: str) -> tuple[str, TreeView]:
     """Return the name and supervision tree of the host on which an agent is to be scaled.
 
-    The name is spelled as requests need it.
+    The name is returned in the cluster's own spelling, even if the user typed it in another case.
 
     Args:
         directory: the cluster's runtime directory.

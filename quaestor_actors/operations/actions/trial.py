@@ -28,7 +28,7 @@ from quaestor_actors.operations.waiting.polling import POLL_INTERVAL_S
 from quaestor_actors.transport.running_clusters import format_launch_command
 
 LAUNCHER_TIMEOUT_S = 35.0
-"""The seconds within which the launcher reads its files and notifies the root; otherwise it has failed."""
+"""The seconds that a command waits for the launcher to reread the configuration and pass it to the root."""
 _REVERTED_RESULTS = frozenset({ConfigurationOutcome.ABORTED, ConfigurationOutcome.ROLLED_BACK})
 
 
@@ -38,19 +38,19 @@ class TrialDecision:
 
     action: ConfigurationAction
     change: ConfigurationView
-    """The configuration that the decision is about."""
+    """The status of the configuration on trial that is to be promoted or aborted."""
     affected_members: tuple[str, ...]
     """The members that get another configuration."""
     goals: tuple[MemberGoal, ...]
-    """The state to wait for of each affected member whose process is replaced.
+    """The states that members must reach before the promotion or abort is complete.
 
-    A member that was stopped by hand stays stopped.
+    A member that an operator has stopped has no entry, because it stays stopped.
     """
     added_members: tuple[str, ...] = ()
     removed_members: tuple[str, ...] = ()
-    """The members that are stopped only once the decision is made.
+    """The members that the new configuration no longer has, which keep running until it is promoted.
 
-    Likewise, `added_members` start only then. Both have goals, too.
+    Likewise, `added_members` are started only by the promotion. The command waits for both.
     """
 
 
@@ -160,7 +160,7 @@ def submit_decision(
 
 
 def _is_undecided(decision: TrialDecision, now: ConfigurationView | None) -> bool:
-    """Return whether the configuration on trial can still be promoted or aborted by this decision."""
+    """Return whether the configuration that `decision` is about still awaits that promotion or abort."""
     if now is None or now.number != decision.change.number:
         return False
     return (

@@ -116,9 +116,9 @@ def _read_backup_from_etcd(etcd: BackupEtcd, source_key: str) -> Backup:
 
 
 def _collect_job_records(directory: Path) -> dict[JobName, JobHistory]:
-    """Return the job records that the hosts keep in files, taken from the hosts' status.
+    """Return the history of each job that does not float, built from the status that its host reports.
 
-    The status has everything of them that a restore needs.
+    Hosts keep these histories in files, but their status includes all that a restore needs.
     """
     hosts = fetch_host_views(directory)
     for host in hosts.values():

@@ -40,7 +40,7 @@ class BackupEtcd:
     is_local: bool = False
     """Whether this is the peers daemon's own etcd, for this machine alone."""
     groups: frozenset[str] = frozenset()
-    """The groups that have members in this etcd, as far as the peers daemon knows."""
+    """The names of the groups that the local peers daemon reports as using this etcd."""
     old_daemon_pid: int = 0
     """The pid of the peers daemon, if it uses this etcd and is too old to support restores."""
 
@@ -99,7 +99,7 @@ def find_cluster_etcd(directory: Path, daemon_etcds: Mapping[str, BackupEtcd]) -
 
 
 def list_daemon_etcds() -> dict[str, BackupEtcd]:
-    """Return the etcds that this user's peers daemon uses by name, or none if the daemon is not running.
+    """Return each etcd that this user's peers daemon uses, keyed by its name; empty if no daemon runs.
 
     Raises:
         NotRunningError: it does not answer.

@@ -1,7 +1,8 @@
-"""Reads the configuration in a separate child process.
+"""Reads and validates the configuration in a separate child process.
 
-The validation library takes 18 MB and a tenth of a second. The memory is free again when that process ends, and the
-launcher uses the time for other work.
+Loading the validation library takes 18 MB and a tenth of a second. In a child process, that memory is freed
+
+afterwards, and the launcher can do other work meanwhile.
 """
 
 from __future__ import annotations
@@ -27,9 +28,9 @@ from quaestor_actors.util.directory_names import find_current_directory
 
 REAP_TIMEOUT_S = 1.0
 PATH_TIMEOUT_S = 4.0
-"""The seconds that reading the configuration waits for one path or name lookup.
+"""The seconds that the process which reads the configuration waits for one file access or name lookup.
 
-The wait holds up no agent, and the path may have to be mounted first.
+The limit is generous, because a file system may have to be mounted first, and no agent is delayed meanwhile.
 """
 CRASH_EXIT_CODE = 1
 """Exit code of a child process after an unexpected error."""
@@ -37,7 +38,7 @@ CRASH_EXIT_CODE = 1
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigurationReading:
-    """The result of reading a configuration: its specification, files and warnings."""
+    """The result of reading a configuration: the parsed settings (`spec`), the files, and the warnings."""
 
     spec: ClusterSpec
     watched_files: tuple[Path, ...]
@@ -52,9 +53,11 @@ class ConfigurationReading:
     configuration: Configuration
     """The raw contents of the configuration files, for the configuration history."""
     prerequisite_error: ConfigError | None = None
-    """The error that lists the prerequisites of the configuration that this machine is missing.
+    """The error that lists what the configuration needs and this machine lacks, such as a program, or None.
 
-    A running cluster that misses the same ones can still use the configuration: see `core.changes.plan`.
+    A running cluster may still apply the configuration if it already runs without the same things: see
+
+    `core.changes.plan`.
     """
 
 
@@ -129,7 +132,7 @@ class ConfigurationReader:
     def _reap_child(self) -> int | None:
         """Wait briefly for the child process to exit, and return its exit code, or None if unknown.
 
-        A process that waits for a disk ends later.
+        The wait is limited because a process that is blocked on a disk may take much longer to exit.
         """
         ended = select.poll()
         ended.register(self._pidfd)
@@ -219,9 +222,9 @@ def read_with_launcher_environment(
 
 
 def _with_open_file_warnings(reading: ConfigurationReading) -> ConfigurationReading:
-    """Add a warning for each configuration file that is still open for writing.
+    """Return the result with a warning for each configuration file that a process still has open for writing.
 
-    No launcher uses such a file as it is.
+    Such a file may be incomplete, so a launcher would not apply it yet.
     """
     from quaestor_actors.adapters.machine.file_writers import FileWriteDetector
     from quaestor_actors.core.changes.unfinished_files import describe_open_file
@@ -231,9 +234,9 @@ def _with_open_file_warnings(reading: ConfigurationReading) -> ConfigurationRead
 
 
 def _with_limit_warnings(reading: ConfigurationReading, launcher: int | None) -> ConfigurationReading:
-    """Add a warning for each CPU or memory limit that the launcher is not allowed to set.
+    """Return the result with a warning for each CPU or memory limit that the launcher is not allowed to set.
 
-    If `launcher` is None, assume a launcher that is started like this command.
+    `launcher` is its pid. If it is None, no launcher runs, and the permissions of this command are checked instead.
     """
     if not any(agent.has_limits for agent in reading.spec.agents):
         return reading
@@ -303,7 +306,7 @@ def read_cluster_config(
 
 
 def _find_config_in_force(cluster: str) -> Configuration | None:
-    """Return the configuration with which a cluster runs or last ran, including any secrets still stored."""
+    """Load from a cluster's history the configuration that it runs or last ran, with its saved secrets."""
     from quaestor_actors.adapters.records import history, kept_secrets, runtime_directory
 
     directory = runtime_directory.find_runtime_base_directory(os.environ) / cluster

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from quaestor_actors.actors.messages.records import EventsReply
 
 MAX_EVENT_DELAY_S = 5.0
-"""The maximum seconds by which another host may record an event late without the reader missing it."""
+"""The seconds by which requests for a host's new events overlap, to catch events that are written late."""
 DEFAULT_EVENT_COUNT = 50
 """The number of newest events to show if the user gives neither a number nor a period."""
 _NON_AGENT_FILE_STEMS = frozenset({"cluster", "hosts"})
@@ -86,9 +86,9 @@ class AllHostsEventReader:
         return found if count is None else found[max(0, len(found) - count) :]
 
     def _normalize_selectors(self, selectors: Sequence[str]) -> tuple[str, ...]:
-        """Return the selectors together with their matching agent names, or an empty tuple for `all` or `*`.
+        """Return the selectors plus the names of the agents that they match, without duplicates.
 
-        An empty tuple selects everything.
+        If one of them is `all` or `*`, return an empty tuple, which selects all events.
         """
         if any(each.lower() in ALL_SELECTORS and each not in self._agents for each in selectors):
             return ()
@@ -116,7 +116,7 @@ class AllHostsEventReader:
         return selectors is not None and bool(filter_events([host_event.event], selectors))
 
     def compute_watermarks_by_host(self) -> dict[str, float]:
-        """Return each host's watermark, the time before which all its events have been returned.
+        """Return for each host the time up to which all its events have been read.
 
         The times are in seconds since the epoch.
         """

@@ -34,9 +34,10 @@ class GroupEventReader:
         until: float | None = None,
         count: int | None = None,
     ) -> list[Event]:
-        """Return the group events that were added since the last call.
+        """Return the events that the peers daemon has recorded since the last call, oldest first.
 
-        See `ClusterEventReader.read_new_events` for the arguments.
+        Only events that match `selectors` and lie between `since` and `until` are returned, and of these the newest
+        `count`.
         """
         newest = (
             event for line in reversed(self._follower.read_new_lines()) if (event := parse_event(line)) is not None

@@ -1,6 +1,6 @@
-"""The single-host base class for fetching the events and output of other hosts.
+"""Defines how commands fetch events and member output from the other hosts of a cluster.
 
-A cluster on several hosts has `MultiHostRecords`.
+The base class here serves clusters on one host. `MultiHostRecords` implements the fetching for several hosts.
 """
 
 from __future__ import annotations
@@ -16,9 +16,11 @@ if TYPE_CHECKING:
 
 
 class HostRecords:
-    """Fetches the events and output of other hosts, and returns nothing because there is only one host.
+    """The interface for fetching events and member output from a cluster's other hosts.
 
-    The subclass `MultiHostRecords` is for clusters with several hosts.
+    This base class is used if there are no other hosts, so its methods fetch nothing. The subclass `MultiHostRecords`
+
+    is for clusters with several hosts.
     """
 
     own_host = ""

@@ -1,9 +1,10 @@
-"""Sends requests to the hosts of a running cluster.
+"""Sends a command's requests to the hosts of a running cluster, and collects their replies.
 
-A cluster on one machine counts as one host with an empty name.
+A cluster on one machine counts as one host with an empty name, so callers need not know how many hosts there are.
 
-So commands need not know how many hosts there are. Among several hosts, the root of this host passes requests on and
-collects the answers. On one machine the command sends each request to the root itself: every version answers that.
+With several hosts, this host's root actor forwards the requests and collects the replies. With one host, each request
+
+goes straight to the root actor, which works with every version of quaestor.
 """
 
 from __future__ import annotations
@@ -54,14 +55,16 @@ RootSender = Callable[[Any, float], Any]
 """A function that sends a request to the root and returns the reply, or None after the given seconds."""
 
 _root_sender: list[RootSender] = []
-"""The function with which this process sends requests to the root, if it is an actor of the cluster.
+"""A list with at most one item: the function from `set_root_sender` that sends requests to the root actor.
 
-Otherwise the list is empty, and each request opens an endpoint.
+It is set in a process that is itself an actor of the cluster. In other processes the list is empty, and each request
+
+opens its own connection.
 """
 
 
 def set_root_sender(sender: RootSender) -> None:
-    """Send all further requests of this process through an actor of the cluster."""
+    """Make `ask_root` send requests with this function, in a process that is itself an actor of the cluster."""
     _root_sender[:] = [sender]
 
 
@@ -266,7 +269,7 @@ def fetch_status_by_name(name: str | None) -> ClusterStatus:
 def fetch_cluster_status(directory: Path) -> ClusterStatus:
     """Return the status of the running cluster with this runtime directory, on all its hosts.
 
-    If the root does not know the other hosts at the moment, the command reports that, and gets the status of this host.
+    If the other hosts cannot be queried at the moment, warn the user, and return the status of this host alone.
 
     Raises:
         NotRunningError: the cluster has stopped, or does not answer.

@@ -23,7 +23,10 @@ def fetch_status_with_loads(directory: Path) -> ClusterStatus:
 
 
 def add_member_loads(directory: Path, status: ClusterStatus) -> ClusterStatus:
-    """Return a cluster status with the members' loads added, flagged as incomplete if a balancer is silent."""
+    """Ask the balancers for the members' loads, and return the cluster status with these loads added.
+
+    If a balancer does not answer, the result is flagged as incomplete.
+    """
     # A silent host has delayed the command once already.
     trees = {
         name: host.tree

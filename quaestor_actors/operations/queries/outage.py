@@ -11,9 +11,9 @@ class OutageReporter:
     """Reports once that a server has stopped answering, and once that it answers again."""
 
     def __init__(self, get_server_name: Callable[[], str], report: Reporter) -> None:
-        """Store the `report` callback and the function that returns the server's name.
+        """Create a reporter that passes its messages to `report`, and assumes that the server is up.
 
-        The name is a function because the server's address may change.
+        `get_server_name` is called for each recovery message, because the server's address may change.
         """
         self._get_server_name = get_server_name
         self._report = report

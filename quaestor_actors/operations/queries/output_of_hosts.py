@@ -69,7 +69,7 @@ class AllHostsOutputReader:
         positions: Mapping[str, OutputPosition] | None = None,
         optional_selectors: Collection[str] = (),
     ) -> None:
-        """Find the selected members' log files on this host, and fetch their lines from the other hosts.
+        """Find the log files of the selected local members, and fetch the output of those on other hosts.
 
         Args:
             logs: the cluster's log directory on this host.
@@ -185,9 +185,9 @@ class AllHostsOutputReader:
             yield from self.extract_lines_from_replies(fetch_output_after(self._host_records, self.remote_positions))
 
     def extract_lines_from_replies(self, replies: Mapping[str, OutputReply]) -> Iterator[OutputLines]:
-        """Yield this reader's log lines from other hosts' replies, and advance its positions.
+        """Yield the log lines of the selected members from other hosts' replies, and remember how far each log is read.
 
-        The replies may have been requested for several readers.
+        Lines of other members are skipped, because one request may serve several readers.
         """
         for host, reply in replies.items():
             for member, output in _index_outputs_by_member(host, reply).items():
@@ -216,7 +216,7 @@ class AllHostsOutputReader:
 def fetch_output_after(
     records: HostRecords, positions: Mapping[str, Mapping[str, OutputPosition]]
 ) -> Mapping[str, OutputReply]:
-    """Ask other hosts for the lines after these positions, by host and member.
+    """Fetch from other hosts each member's log lines that follow its read position in `positions`.
 
     Raises:
         NotRunningError: this host's root has ended, or does not answer.
@@ -259,9 +259,11 @@ def merge_by_time(members: Sequence[Iterable[OutputLines]]) -> Iterable[OutputLi
 
 
 def _add_sort_keys(found: Iterable[OutputLines]) -> Iterator[tuple[float, OutputLines]]:
-    """Yield each batch of lines with a sort key, which is a time that never decreases.
+    """Yield each batch of one member's lines with the time by which it is merged with other members' lines.
 
-    Lines without a time follow those before them.
+    A batch whose time is unknown, or earlier than that of the batch before, gets the previous time. This keeps the
+
+    member's lines in order.
     """
     latest = 0.0
     for lines in found:
@@ -307,9 +309,9 @@ def _find_local_files(
 
 
 def encode_json_lines(lines: OutputLines) -> str:
-    """Encode log lines as JSON lines with time, member and text.
+    """Return log lines as JSON, one object per line with the time, the member and the text.
 
-    There may be millions with the same beginning, so only the text is encoded for each line.
+    For speed, the time and the member are encoded only once, because millions of lines may share them.
     """
     fields: LogLineFields = {"time": None if lines.at is None else format_timestamp(lines.at), "member": lines.member}
     begin = json.dumps(fields)[:-1]

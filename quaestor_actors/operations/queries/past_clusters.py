@@ -18,7 +18,7 @@ from quaestor_actors.operations.views.text import format_clock_time
 _LAST_EVENT_COUNT = 100
 """The number of recent events to read from each event file to find why a cluster stopped.
 
-An orderly stop writes a few events per agent after the reason.
+The event with the reason is not the last one: a few more for each agent follow while the cluster stops.
 """
 
 

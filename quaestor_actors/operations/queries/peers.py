@@ -39,7 +39,7 @@ def get_daemon_directory() -> str:
 def fetch_daemon_status() -> DaemonSnapshot | None:
     """Return the status of the peers daemon, or None if no daemon runs.
 
-    Without a daemon, no service here is in a group.
+    None also means that no service on this machine has joined a group.
 
     Raises:
         NotRunningError: it does not answer.

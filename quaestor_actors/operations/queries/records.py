@@ -65,7 +65,7 @@ def require_log_directory(directory: Path) -> Path:
 
 
 def read_log_write_error(directory: Path) -> str:
-    """Return why a cluster's launcher cannot write its logs on another disk, or an empty string if it can."""
+    """Return the error that a running launcher has recorded on writing to its log directory, or an empty string."""
     try:
         error_text = os.fsdecode((directory / runtime_directory.LOG_DIRECTORY_ERROR_FILE_NAME).read_bytes())
     except OSError:

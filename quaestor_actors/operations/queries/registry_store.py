@@ -163,9 +163,9 @@ class RemovalTarget:
     """The registry entry that `quaestor registry remove` is asked to remove."""
 
     keys: tuple[str, ...]
-    """The etcd keys that the entry may have.
+    """The etcd keys under which the entry may be stored: one, or two if it may be with or without TLS.
 
-    The first one is a prefix of the others.
+    The first key is a prefix of the second, so one prefix query finds both.
     """
     name: str
     """The entry's name as shown in messages."""

@@ -67,7 +67,7 @@ class EtcdRegistryWatcher:
     async def run(self, owners: Mapping[int, LeaseOwner]) -> NoReturn:
         """Print the current registry entries, and then each change, until an error occurs.
 
-        `owners` are the lease owners known so far.
+        `owners` says, by lease id, who has registered the entries. It is read again when an unknown lease appears.
 
         Raises:
             StoreDeniedError: the store refuses the login.
@@ -102,7 +102,7 @@ class EtcdRegistryWatcher:
             state = follower.clear_resolved_outage(state)
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Run a store request as a background task, whose unexpected error `run` will raise."""
+        """Run an etcd request as a background task. If the task fails unexpectedly, `run` raises its error."""
         task = asyncio.create_task(coroutine)
         task.add_done_callback(self._record_task_error)
         return task

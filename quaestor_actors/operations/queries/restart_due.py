@@ -26,7 +26,7 @@ def is_restart_due(directory: Path) -> bool:
 
 
 def _uses_same_installation(directory: Path) -> bool:
-    """Return whether a cluster's launcher has loaded libraries from this command's package installation."""
+    """Return whether a cluster's launcher runs from the same Python installation directory as this command."""
     if (launcher := runtime_directory.find_launcher_pid(directory)) is None:
         return False
     try:

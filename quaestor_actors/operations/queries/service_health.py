@@ -29,7 +29,7 @@ Services that have not answered by then are left out of the result.
 MAX_CONCURRENT_SERVERS = 100
 """The maximum number of servers whose health is checked concurrently.
 
-With more, this process would be too slow for their answers.
+With more at once, this process could not handle their answers in time.
 """
 SLOW_SERVER_THRESHOLD_S = 0.25
 """The seconds after which an unanswered server stops counting towards `MAX_CONCURRENT_SERVERS`.
@@ -120,7 +120,7 @@ async def _check_health_of_servers(
 async def _check_server_health(
     address: str, files: ClientTls | None, locations: list[Location], found: dict[Location, LocationHealth]
 ) -> None:
-    """Check the health of all services of one server over one connection, and add the results to `found`."""
+    """Check all services of one server over one connection, and store their health in the dictionary `found`."""
     from grpc_health.v1 import health_pb2_grpc
 
     from quaestor_actors.adapters.connections.server_connection import connect

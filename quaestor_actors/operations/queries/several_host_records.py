@@ -38,7 +38,7 @@ class MultiHostRecords(HostRecords):
         self.host_names = tuple(self._hosts)
 
     def group_selectors_by_host(self, selectors: Iterable[str]) -> dict[str, tuple[str, ...]]:
-        """Group the selectors by the host that they apply to. See `HostRecords`."""
+        """Return the selectors that apply to each host. One without `@HOST` applies to every host."""
         named = [split_selector(text, self.host_names) for text in selectors]
         if not named:
             return dict.fromkeys(self.host_names, ())
@@ -57,7 +57,7 @@ class MultiHostRecords(HostRecords):
         *,
         until: float | None = None,
     ) -> dict[str, EventsReply]:
-        """Return the newest events of the other hosts, see `HostRecords`."""
+        """Ask the other hosts for the newest events that match their selectors, and return the replies by host."""
         now = time.time()
         requests = {
             host: EventsRequest(
@@ -77,7 +77,7 @@ class MultiHostRecords(HostRecords):
         period: Period = UNLIMITED_PERIOD,
         positions: Mapping[str, Mapping[str, OutputPosition]] | None = None,
     ) -> dict[str, OutputReply]:
-        """Return the last lines that members on other hosts have written, see `HostRecords`."""
+        """Ask the other hosts for the last output lines of the selected members, and return the replies by host."""
         known = positions or {}
         requests = {
             host: OutputRequest(

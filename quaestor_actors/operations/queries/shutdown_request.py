@@ -22,7 +22,10 @@ class ShutdownAnswer:
 
     tree: TreeView
     is_shutdown_accepted: bool
-    """Whether the cluster is now stopping. False if it runs an earlier version without this request."""
+    """Whether the cluster has accepted the request and is now stopping.
+
+    It is False if the cluster runs an earlier version of quaestor, which does not know the request.
+    """
 
 
 def request_shutdown(directory: Path, *, with_members: bool, force: bool) -> ShutdownAnswer:

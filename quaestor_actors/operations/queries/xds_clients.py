@@ -1,4 +1,4 @@
-"""The clients of the balancers' xDS control planes, on all hosts of a cluster."""
+"""Asks each host of a cluster which xDS clients are connected to its balancer."""
 
 from __future__ import annotations
 

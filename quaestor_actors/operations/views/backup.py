@@ -19,19 +19,24 @@ class RestorePlan:
     etcd_name: str = ""
     """The name of the etcd that is restored; empty if there is none."""
     value_changes: Mapping[tuple[str, str], Counter[str]] = field(default_factory=dict)
-    """The numbers of etcd keys that the restore changes, by peer group and state name.
+    """How many etcd keys the restore changes, counted per kind of change.
 
-    They come from `core.backup.changes.count_changes`.
+    The mapping's key is a peer group and the name of one of its stored states, which is empty for the group's
+
+    plain values. The counts come from `core.backup.changes.count_changes`.
     """
     leaders_by_group: Mapping[str, str] = field(default_factory=dict)
-    """The current leader of each group whose term the restore ends."""
+    """The name of each peer group's current leader, by group. The restore ends these leaders' terms."""
     job_histories: Mapping[JobName, JobHistory] = field(default_factory=dict)
     floating_job_histories: Mapping[JobName, JobHistory] = field(default_factory=dict)
     steps: tuple[str, ...] = ()
     restarted_members: Mapping[str, int] = field(default_factory=dict)
-    """The current pid of each floating member that is restarted to get a new fencing token."""
+    """The pids of the running floating members, by name, that the restore restarts with a new fencing token."""
     members_to_start_again: tuple[str, ...] = ()
-    """The floating members that get a new fencing token but have ended or are on an unresponsive host."""
+    """The floating members that the restore starts with a new fencing token, although they are not known to run.
+
+    They have ended, or their host does not answer.
+    """
     unknown_jobs: tuple[str, ...] = ()
     """The jobs that are in the backup but are not configured on any host."""
     unresponsive_hosts: tuple[str, ...] = ()

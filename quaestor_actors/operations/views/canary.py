@@ -23,9 +23,9 @@ if TYPE_CHECKING:
 
 _STARTING_STATES = frozenset({MemberState.STARTING, f"successor {MemberState.STARTING}"})
 _FIRST_STATES_AFTER_CHANGE = frozenset({MemberState.STARTING, MemberState.SERVING})
-"""The states that a member can be in when it first runs with a changed configuration.
+"""The states that a member's first event can report after the member got a changed configuration.
 
-It is either starting anew, or its successor already serves.
+The state is `starting` if the member was restarted, and `serving` if a successor has replaced its process.
 """
 _REPLACED_PROCESS_STATE_PREFIX = "former "
 

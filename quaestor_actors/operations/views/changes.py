@@ -1,6 +1,6 @@
 """Pure functions that describe the outcome of a host's last configuration change as text.
 
-A configuration that is in force on all members needs no words.
+They return no text if the configuration is in force on all members.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.status import ConfigurationDocument
 
 IN_TRIAL_OUTCOMES = frozenset({ConfigurationOutcome.TRIAL, ConfigurationOutcome.CANARY})
-"""The outcomes that mean a configuration is still being tried, so only some members may have it."""
+"""The results that a configuration has while it is on trial or a canary, when only some members may run it."""
 
 
 def format_config_change_lines(
@@ -78,9 +78,9 @@ def _describe_trial(change: ConfigurationView, agents: Sequence[AgentView], now:
 
 
 def describe_trial_progress(agents: Iterable[AgentView]) -> str:
-    """Describe how many members already run the configuration on trial: `1 of 4 members has it`.
+    """Return a text such as `1 of 4 members has it`, which says how many members run the configuration on trial.
 
-    Empty if it changes none of them.
+    Return an empty string if that configuration changes no member.
     """
     affected, changed = count_trial_members(agents)
     return f"{changed} of {affected} members {'has' if changed == 1 else 'have'} it" if affected else ""
@@ -95,9 +95,9 @@ def count_trial_members(agents: Iterable[AgentView]) -> tuple[int, int]:
 
 
 def find_first_settle_time(agents: Iterable[AgentView]) -> float | None:
-    """Return the time at which the first successor's settle time ends.
+    """Return the earliest time at which the settle time of one of the agents ends.
 
-    Return None if the settle time has ended, or the successor does not serve yet.
+    Return None if no settle time is running: it has already ended, or no successor serves yet.
     """
     return min((agent.settles_at for agent in agents if agent.settles_at is not None), default=None)
 

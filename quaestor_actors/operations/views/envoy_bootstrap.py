@@ -1,6 +1,6 @@
 """Builds the bootstrap configuration that connects Envoy to the balancers' xDS control plane.
 
-Envoy defines its shape, and nothing here reads it, so it has the type of any JSON.
+The result is typed as plain JSON, because Envoy defines its structure and quaestor never reads it.
 """
 
 from __future__ import annotations

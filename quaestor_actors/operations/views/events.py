@@ -43,9 +43,9 @@ _PEER_STATE_COLOURS: dict[str, Colour] = {
     PeerGroupEventState.GONE: Colour.YELLOW,
     PeerGroupEventState.NO_LEADER: Colour.RED,
 }
-"""The colour for each state in the events of a peer group.
+"""The colours of the states that the events of a peer group report, such as `joined`.
 
-A group's other states are the names of its leaders.
+An event about a new leader has the leader's name in place of a state, and gets no colour.
 """
 
 
@@ -122,17 +122,17 @@ def build_event_columns(zone: tzinfo | None) -> tuple[Column[Event], ...]:
 
 
 def format_event_state(event: Event, state: str) -> str:
-    """Format an event's state for display.
+    """Format an event's old or new state for display.
 
-    A group's state is its leader's name, which stays unchanged.
+    The state in a peer group's event is returned unchanged, because it may be the name of the leader.
     """
     return state if event.kind is EventKind.PEERS else format_state(state)
 
 
 def format_event_reason(event: Event) -> str:
-    """Format an event's reason for display, with a restart named before the failure that caused it.
+    """Format an event's reason for display, turning `FAILURE; restarted ...` into `restarted ...: FAILURE`.
 
-    A member serves because it was restarted, not because it had failed.
+    This applies to a member that is starting or serving: the restart explains that state, and the failure does not.
     """
     found = (
         _RESTART_REASON_PATTERN.fullmatch(event.reason)
@@ -182,7 +182,7 @@ def format_event_line(event: Event, *, zone: tzinfo | None = None) -> tuple[Text
 
 
 def _to_local_time(at: float, zone: tzinfo | None) -> datetime:
-    """Convert seconds since the epoch to local time.
+    """Convert seconds since the epoch to local time, so that events are easy to compare with other logs.
 
     Other logs are written in local time too.
     """

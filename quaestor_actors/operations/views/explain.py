@@ -443,9 +443,9 @@ def _build_explain_document(explanation: MemberExplanation) -> ExplainMemberDocu
 
 
 def _build_actor_document(explanation: ActorExplanation) -> ExplainActorDocument:
-    """Return an actor's explanation as JSON data with the same keys as a member's explanation.
+    """Return the JSON output of `quaestor explain` for an actor.
 
-    The key `supervisor` holds the actor itself.
+    It has the same keys as the output for a member, so the actor's own status is under the key `supervisor`.
     """
     return {
         "schemaVersion": SCHEMA_VERSION,

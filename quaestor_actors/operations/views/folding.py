@@ -68,12 +68,13 @@ def _normalise_cause(event: Event) -> str:
 
 
 def count_repeated_tail_lines(lines: Sequence[str]) -> int:
-    """Return the length of the block of lines that repeats at the end of the output, or 0 if none does.
+    """Return the number of lines in the block that repeats at the end of a member's output, or 0.
 
-    Lines that differ only in numbers count as equal.
+    A service that fails again and again writes the same block each time, with other times and pids. Lines that differ
 
-    A service that fails again and again writes the same each time, with other times and pids. One or two lines do not
-    count: they need little space, and may differ in what matters.
+    only in numbers therefore count as equal. Blocks of one or two lines are ignored: they need little space, and
+
+    their numbers may be what matters.
     """
     texts = [_DIGITS_PATTERN.sub("0", line) for line in lines]
     best, covered = 0, 0

@@ -1,8 +1,10 @@
-"""Pure functions that render a listing as a terminal table, a wide table, TSV, JSON or YAML.
+"""Pure functions that render a command's output as a terminal table, a wide table, TSV, JSON or YAML.
 
-A list declares its columns once. A table has four detail levels: full, condensed, small and mini; the first one that
-fits is taken. The flexible column is cut with an ellipsis. No line of a table is ever wrapped. Without a width nothing
-is cut, so that a search finds everything.
+Each command declares its columns once, in an `OutputListing`. To fit a narrow terminal, a table first drops its
+
+less important columns (see `TableDetailLevel`), and then cuts its one flexible-width column with an ellipsis. Lines
+
+are never wrapped. If no terminal width is given, nothing is cut, so that a search of the output finds everything.
 """
 
 from __future__ import annotations
@@ -47,14 +49,16 @@ COLUMN_GAP = 2
 """The number of terminal cells between two columns."""
 
 MIN_FLEXIBLE_COLUMN_WIDTH = 16
-"""The minimum width to which the flexible-width column is truncated.
+"""The minimum width, in characters, to which a table's flexible-width column is truncated.
 
-With less space, the table drops to the next lower detail level.
+If the terminal leaves less space than this, the table drops other columns instead.
 """
 PRIORITY_PREFIX_WIDTHS = (48, 32, MIN_FLEXIBLE_COLUMN_WIDTH)
-"""The widths to reserve for the important start of the flexible-width column, tried in order.
+"""The widths, in characters, that a table tries to reserve for the text from `Column.get_must_show_text`.
 
-The first width that allows a detail level above the lowest is used. No prefix gets more than its own length.
+They are tried in order, and the first one that leaves space for more than the minimal set of columns is used.
+
+A shorter text reserves only its own length.
 """
 
 
@@ -77,9 +81,9 @@ class OutputFormat(StrEnum):
 
 
 class TableDetailLevel(IntEnum):
-    """A level of detail of a table, which decides the columns that it shows.
+    """How many of its columns a table shows, from `MINI` for the narrowest terminal up to `WIDE` for all.
 
-    Each column names the lowest level that shows it.
+    A column appears if the table's level is at least the column's `min_detail_level`.
     """
 
     MINI = 0
@@ -121,27 +125,27 @@ class Column(Generic[Row]):
     At most one column of a table is flexible.
     """
     priority_prefix: Callable[[Row], str] | None = None
-    """The function that returns the start of a cell's text that should stay visible in a narrow table.
+    """A function that returns the beginning of a row's cell text, which must stay visible in a narrow table.
 
-    Other columns are dropped to make space for it. It applies only to the flexible column.
+    Other columns are dropped to make space for that text. Only the flexible-width column uses this function.
     """
     tsv_text: Callable[[Row], str] | None = None
     """The function that returns a row's value in TSV output, or None to use the human-readable text."""
     terminal_text: Callable[[Row], str] | None = None
-    """The function that returns a row's text when the output is a terminal, or None to use `text`.
+    """A function that returns a row's cell text for a terminal, or None to use `text` there too.
 
-    No program reads that output.
+    The text may differ from that of piped output, because no program parses a terminal.
     """
     colour: Callable[[Row], Colour | None] | None = None
     has_content_to_show: Callable[[Row], bool] | None = None
-    """The function that says whether a row has something worth showing in this column.
+    """A function that returns whether a row has anything worth showing in this column.
 
-    The format `table` omits the column if no row has. With None, the column is never omitted for this reason.
+    The `table` format omits the column if the function is false for every row. None disables this check.
     """
     is_last_in_tsv: bool = False
-    """Whether this column comes last in TSV output.
+    """Whether this column is moved to the end in TSV output.
 
-    It is for columns that are newer than those whose positions programs rely on.
+    Set it on newly added columns, so that the older ones keep the positions that scripts rely on.
     """
 
 
@@ -208,7 +212,10 @@ def choose_state_colour(state: str) -> Colour | None:
 
 
 def build_state_column(state: Callable[[Row], str], *, text: Callable[[Row], str] | None = None) -> Column[Row]:
-    """Return a coloured STATE column. In a terminal it shows `text`, if that is given."""
+    """Return a STATE column that shows each row's state in that state's colour.
+
+    The optional function `text` gives a different cell text for output to a terminal.
+    """
     return Column(
         title="STATE",
         text=lambda row: format_state(state(row)),

@@ -50,9 +50,9 @@ class PeerView:
     For a leader that is the start of its term, and for other members the time when they joined.
     """
     joined_at: float | None
-    """The time when the member joined its group, or None if no peers daemon knows the member.
+    """The time when the member joined its group, in seconds since the epoch.
 
-    Such a member takes part in the election directly through etcd.
+    It is None for a program that takes part in the election directly through etcd, without a peers daemon.
     """
     machine: str = ""
     pid: int | None = None
@@ -67,9 +67,10 @@ class PeerView:
 
     @property
     def name(self) -> str:
-        """The member's identifier qualified with its machine, such as `Worker/2@a1` or `a1-4121`.
+        """The member's display name, `IDENTIFIER@MACHINE`, such as `Worker/2@a1`.
 
-        Default identifiers already contain the machine.
+        The machine is not appended if the identifier already contains it, as a default identifier such as `a1-4121`
+        does.
         """
         has_machine = self.identifier.endswith(f"@{self.machine}") or self.identifier == f"{self.machine}-{self.pid}"
         return self.identifier if not self.machine or has_machine else f"{self.identifier}@{self.machine}"
@@ -96,10 +97,11 @@ class GroupView:
 
 
 def parse_groups(reply: DaemonSnapshot) -> tuple[GroupView, ...]:
-    """Parse the groups in the peers daemon's status reply, sorted by name.
+    """Parse the groups in the peers daemon's status reply, merge duplicates, and sort them by name.
 
-    The daemon shows a group several times if its members here have chosen different times for their leases, or name the
-    endpoints of one etcd differently. These views differ in which of the members are here.
+    The daemon reports a group several times if local members use different lease durations, or spell the endpoints of
+
+    the same etcd differently. The duplicates differ only in which members they mark as local.
     """
     found: dict[tuple[object, ...], GroupView] = {}
     for store in reply["stores"]:

@@ -83,7 +83,7 @@ class PeersDocument(TypedDict):
 class GroupExplanationDocument(TypedDict):
     """The JSON output of `quaestor explain` for a peer group.
 
-    The fields that describe a member of a cluster are empty.
+    It also has the keys of the output for a cluster's member, such as `agent` and `supervisor`, but they are empty.
     """
 
     schemaVersion: int

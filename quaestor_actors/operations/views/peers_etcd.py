@@ -32,9 +32,9 @@ class EtcdHostView:
     state: str | None
     """The host's `EtcdHostState`; None if it is not known yet."""
     since: float | None
-    """The time when the host's state began, or None if that was before the peers daemon's first poll.
+    """The time when the host entered its current state, in seconds since the epoch.
 
-    It is in seconds since the epoch.
+    It is None if the host was already in that state when the peers daemon first polled it.
     """
 
 
@@ -57,16 +57,16 @@ class GroupEtcdView:
     members_waiting_to_join: tuple[tuple[str, int], ...] = ()
     """The name (`GROUP/MEMBER`) and pid of each local member that has not joined its group yet."""
     space: DatabaseSpace | None = None
-    """The space that the etcd's database uses on this host.
+    """The storage space that the etcd's database uses on this host.
 
-    It is None if it is unknown, or if the peers daemon does not manage this etcd.
+    It is None if the usage is unknown, or if this etcd is not one that the peers daemon runs.
     """
 
     @property
     def are_leaders_known(self) -> bool:
-        """Whether the reported group leaders are still valid.
+        """Whether the group leaders that the peers daemon last read from this etcd can still be trusted.
 
-        If etcd does not answer, they stay valid until this host's lease expires.
+        They can while etcd answers, and during an outage until this host's etcd lease expires.
         """
         return not self.last_error or bool(self.lease_left_s)
 

@@ -42,7 +42,7 @@ _ACTION_BY_MEMBER_STATE: dict[str, str] = {
     MemberState.DRAINING: PlanActionKind.STOP.value,
     MemberState.STOPPING: PlanActionKind.STOP.value,
 }
-"""The action that is in progress for a member, by the member's state."""
+"""The plan action, `start` or `stop`, that is under way for a member in each of these states."""
 
 
 def list_unfinished_actions(tree: TreeView) -> tuple[PlanAction, ...]:
@@ -109,9 +109,9 @@ def build_plan_listing(
 def build_host_plans_listing(
     plans: Mapping[str, ChangePlan], *, cluster: str, width: int | None = None
 ) -> OutputListing[PlanAction]:
-    """Build one listing from the configuration plans of several hosts.
+    """Build the output of `quaestor plan` for several hosts, by joining the listings of their plans.
 
-    The arguments are those of `build_plan_listing`.
+    `plans` holds each host's plan by host name. `cluster` and `width` are as in `build_plan_listing`.
     """
     each = [
         build_plan_listing(plan, cluster=cluster, file=host, width=width, host=host) for host, plan in plans.items()

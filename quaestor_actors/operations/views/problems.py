@@ -1,6 +1,6 @@
 """Pure functions that describe why members fail, since when, and what to do about it.
 
-Members of one agent that fail for the same reason are one problem, however many they are.
+All members of one agent that fail for the same reason are reported together, as a single problem.
 """
 
 from __future__ import annotations

@@ -69,9 +69,9 @@ class RegistryEntry:
 
     location: Location
     owner: str
-    """The name of the cluster that registered the location.
+    """The display name of the cluster that registered the location.
 
-    It omits the pid, which may change while the owner stays the same.
+    The name leaves out the pid of the registering process, so that a restart does not look like a new owner.
     """
     owner_record: LeaseOwner | None = None
     """The owner's full record, or None if only the owner's name is known."""
@@ -189,7 +189,10 @@ class RegistryRow:
 
     entry: RegistryEntry
     has_lease_information: bool
-    """Whether the queried server reports leases, so that an entry without a lease really has none."""
+    """Whether the server that listed this entry reports etcd leases at all.
+
+    If it does not, a missing lease means "unknown" rather than "no lease".
+    """
     health: LocationHealth | None
     """The health of the service; None if it was not checked."""
 

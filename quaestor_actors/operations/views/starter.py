@@ -84,7 +84,7 @@ def _render_arguments(arguments: Sequence[str]) -> list[str]:
 
 
 def _quote_argument(argument: str) -> str:
-    """Quote an argument, only if needed, so that the configuration reader parses it as one word."""
+    """Quote a command-line argument if needed, so that it stays one word in `commandLineArguments`."""
     # A shell would need quotes around `{Port}` and `*`, too, which have no meaning here.
     return argument if re.fullmatch(r"[^\s'\"\\]+", argument) else shlex.quote(argument)
 

@@ -1,7 +1,8 @@
 """Pure functions that format the status of a single-host or multi-host cluster as a table.
 
-A host that does not answer is shown with its last answer: how old that is, and the states of its members as unknown.
-A host itself reports the members of a silent supervisor in that way.
+For a host that does not answer, the table shows the members from its last answer with the state `unknown`, and
+
+says how old that answer is. Members whose supervisor does not answer are shown as `unknown`, too.
 """
 
 from __future__ import annotations
@@ -318,9 +319,9 @@ def build_state_duration_column(
 
 
 def build_error_rate_column(error_rate: Callable[[Row], float | None]) -> Column[Row]:
-    """Return the ERRORS column, which shows the rate of failed calls.
+    """Return the ERRORS column, which shows the share of a row's calls that failed.
 
-    A table has it only if calls fail. TSV output has the rate as a number from 0 to 1.
+    The column is hidden unless some row has failed calls. TSV output gives the share as a number from 0 to 1.
     """
     return Column(
         title="ERRORS",
@@ -333,7 +334,7 @@ def build_error_rate_column(error_rate: Callable[[Row], float | None]) -> Column
 
 
 def choose_summary_state(member: MemberView) -> str:
-    """Return the state under which the status summary counts a member.
+    """Return the state under which the summary line counts a member: its display state, or `done` if completed.
 
     A member that has completed counts as `done`.
     """
@@ -508,9 +509,9 @@ def _summarise_registry(registry: RegistryView | None) -> str:
 
 
 def list_agent_warnings(agents: Iterable[AgentView]) -> list[str]:
-    """Return lines for the agents that wait, have ended, or still have members to replace.
+    """Return a warning line for each agent that waits for another, has ended, or has members to replace.
 
-    The progress of a configuration on trial has a line of its own.
+    Replacements for a configuration on trial are left out, because the status reports the trial separately.
     """
     lines = []
     for agent in agents:
@@ -559,7 +560,12 @@ def find_coordinator(status: ClusterStatus) -> str | None:
 
 
 def _select_coordination_view(status: ClusterStatus) -> CoordinationView | None:
-    """Return this host's view of the coordination state in etcd, or another host's if only others reach etcd."""
+    """Return the most reliable report of which host coordinates and where floating members are placed.
+
+    Each host reports what it has read from etcd. This host's report is preferred, unless it has an etcd error or no
+
+    coordinator and another host's report is better. Return None if no host has a report.
+    """
     answering = [host for host in status.hosts if host.is_current and host.tree is not None]
     answering.sort(key=lambda host: host.name != status.own_host)
     views = [host.tree.coordination for host in answering if host.tree is not None]

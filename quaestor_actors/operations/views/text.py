@@ -1,7 +1,8 @@
 """Helpers that escape and truncate text for a terminal, and format durations, times and states.
 
-Anybody who may write to the registry or run a service may supply text that a command shows. `escape_unprintable`
-escapes it, so that none of it reaches a terminal as a command.
+Commands print untrusted text, which comes from anybody who can write to the registry or run a service.
+
+`escape_unprintable` keeps a terminal from executing the control codes in such text.
 """
 
 from __future__ import annotations

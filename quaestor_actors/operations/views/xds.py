@@ -82,9 +82,9 @@ def summarise_service_names(services: Sequence[str]) -> str:
 
 
 def list_rejection_facts(rows: Sequence[XdsClientRow]) -> list[tuple[str, str]]:
-    """Return (label, text) pairs that describe the resources which xDS clients reject.
+    """Return the lines of `quaestor explain` that say which xDS client rejects which resource.
 
-    Only the first pair has a label.
+    Each line is a (label, text) pair. The first has the label `clients`, and the others have an empty label.
     """
     facts = [
         f"{row.client.address} (node {row.client.node_id or MISSING_VALUE_TEXT}, "

@@ -58,11 +58,14 @@ class MemberGoal:
     """The member's state before the command, or None if the member did not exist."""
     incarnation: int = 0
     rolling_restarts_before: int | None = None
-    """The agent's count of rolling restarts before the command, or None if this is no rolling restart."""
-    has_trial_verdict: bool = False
-    """Whether the trial of the configuration change is over.
+    """The number of rolling restarts that the member's agent had counted before the command was sent.
 
-    From then on only the member's current state counts, and its process may still be the old one.
+    It shows whether an aborted rolling restart is this command's own. It is None for any other kind of command.
+    """
+    has_trial_verdict: bool = False
+    """Whether the trial of the configuration change that this goal belongs to is over.
+
+    After the trial, the goal depends only on the member's current state, and does not require a new process.
     """
     last_run_number: int = 0
     """The number of the job's last run before the command, if the member is a job."""
@@ -136,7 +139,7 @@ def build_goals(
 
 
 def build_plan_goals(plan: ChangePlan, spec: ClusterSpec, tree: TreeView, *, host: str = "") -> tuple[MemberGoal, ...]:
-    """Return the goals for all members that a configuration plan changes or that are still being replaced.
+    """Return a goal for each member that the plan changes, or that still waits for an earlier replacement.
 
     Args:
         plan: the changes.
@@ -249,9 +252,11 @@ def _evaluate_goal(goal: MemberGoal, member: MemberView | None, agent: AgentView
 
 
 def _evaluate_job_goal(goal: MemberGoal, member: MemberView, job: JobView) -> GoalState:
-    """Return the progress of a goal whose member is a job.
+    """Check a goal for a job, whose members have a schedule instead of running all the time.
 
-    `stop` pauses a job; `start` and `restart` resume its schedule.
+    A job counts as stopped when it is paused and no run is left. It counts as serving or restarted when its schedule
+
+    is active. The goal `RAN` waits for the result of the requested run.
     """
     state = GoalState(goal=goal, progress=GoalProgress.OPEN, state=choose_summary_state(member), reason=member.reason)
     if goal.outcome is WantedState.RAN:
@@ -285,9 +290,9 @@ def _evaluate_missing_member(goal: MemberGoal, agent: AgentView | None) -> GoalS
 
 
 def _evaluate_goal_progress(goal: MemberGoal, member: MemberView, agent: AgentView | None) -> GoalProgress:
-    """Return whether a member has reached its wanted state, has failed to, or still may.
+    """Return whether a member has reached the goal's state, has failed to reach it, or may still reach it.
 
-    A job that has done its work counts as serving.
+    A member that has completed its work counts as serving.
     """
     has_new_process = member.incarnation > goal.incarnation
     has_changed = has_new_process or goal.state_before not in {member.state, UNKNOWN_MEMBER_STATE}
@@ -324,7 +329,7 @@ def _evaluate_goal_progress(goal: MemberGoal, member: MemberView, agent: AgentVi
 
 
 def _evaluate_progress_after_trial(goal: MemberGoal, member: MemberView, agent: AgentView | None) -> GoalProgress:
-    """Return the progress of a goal after the trial of the configuration has ended.
+    """Return whether a member's goal is reached, open or failed, once the configuration's trial is over.
 
     The goal is reached if the member runs as configured.
     """
@@ -352,11 +357,11 @@ def _evaluate_progress_after_trial(goal: MemberGoal, member: MemberView, agent: 
 
 
 def find_blockers(hosts: Iterable[HostView], states: Sequence[GoalState], now: float) -> list[WaitBlocker]:
-    """Return the members and hosts that keep a command's goals from being reached.
+    """Return the members and hosts for which a command is still waiting.
 
-    Members that are serving in the meantime come last.
+    Members that currently serve are sorted last.
 
-    A host that does not answer is one blocker.
+    A host that does not answer is listed once, in place of its members.
 
     Args:
         hosts: with their current trees.
@@ -421,9 +426,9 @@ def _build_blocker(member: MemberView, agent: AgentView | None, now: float, host
 def find_shutdown_blockers(
     members: Iterable[MemberView], agents: Mapping[str, AgentView], now: float
 ) -> list[WaitBlocker]:
-    """Return the members that are still stopping and so delay the cluster's shutdown.
+    """Return the members that are still draining or stopping, and so delay the cluster's shutdown.
 
-    The shutdown leaves the other members running.
+    Members in other states do not delay it, because the shutdown leaves them running.
     """
     going = [member for member in members if member.state in _STOPPING_STATES]
     going.sort(key=lambda one: one.deadline or now, reverse=True)
@@ -431,9 +436,9 @@ def find_shutdown_blockers(
 
 
 def format_blocker_line(found: Sequence[WaitBlocker]) -> str:
-    """Return a "waiting for" line that names the first blocker and counts the others.
+    """Return a progress line such as `waiting for Worker/1 and 2 more: STATE: REASON`.
 
-    The line stays the same until something changes.
+    The line changes only when the blockers, or the first one's state or reason, change.
     """
     return escape_unprintable(
         f"waiting for {summarise_blocker_names(found)}: {format_state(found[0].state)}: {found[0].reason}"

@@ -41,21 +41,24 @@ class WantedConfiguration:
     """The configuration that a command waits to see in force, and the conditions for success."""
 
     number: int
-    """The number of the last entry in the host's configuration history.
+    """The number that the awaited configuration has in the host's configuration history.
 
-    It is 0 for a launcher of version 0.1.0, which keeps no history.
+    It is 0 if the launcher runs quaestor 0.1.0, which keeps no history.
     """
     needs_successful_trial: bool = True
-    """Whether the configuration must pass a trial before the change counts as done.
+    """Whether the configuration must pass its trial before the change counts as done.
 
-    It is False if the entry has no trial, or was reverted to the last good configuration.
+    It is False for a configuration that gets no trial, and for a return to the last good configuration.
     """
     needs_all_members_serving: bool = True
     """Whether members that the change does not touch must be serving, too."""
     canary: Canary | None = None
     """The number or share of each agent's members that get the configuration, or None for all of them."""
     has_trial_begun_before_canary: bool = False
-    """Whether the trial had already begun when the canary was requested."""
+    """Whether this configuration was already on trial when the user asked to apply it as a canary.
+
+    In that case more members may already run it than the canary allows.
+    """
     new_agents: frozenset[str] = frozenset()
     """The names of the agents that the configuration adds. Their members are unknown until they start."""
 
@@ -90,7 +93,7 @@ class ChangeOutcome:
     error: str = ""
     """The error message for the user if the change has failed."""
     configuration: ConfigurationView | None = None
-    """The host's last configuration change, or None if the request applies no configuration."""
+    """The last configuration change that the host reports, or None if the command only acts on members."""
 
 
 def evaluate_change(change: RequestedChange, hosts: Mapping[str, HostView]) -> ChangeOutcome:
@@ -120,9 +123,11 @@ def evaluate_change(change: RequestedChange, hosts: Mapping[str, HostView]) -> C
 def _evaluate_configuration_change(
     change: RequestedChange, wanted: WantedConfiguration, host: HostView, tree: TreeView
 ) -> ChangeOutcome:
-    """Evaluate the progress of a configuration change on one host.
+    """Return whether a configuration change on one host has succeeded, has failed or is still in progress.
 
-    The verdict of the trial counts first, then the commit, and then the members.
+    Three conditions are checked in order: the trial has succeeded, the commit has removed or replaced its actors, and
+
+    the members have reached their goals.
     """
     view = tree.change
     error = "" if view is None else _find_configuration_error(wanted, view, tree)
@@ -159,9 +164,9 @@ def _evaluate_configuration_change(
 
 
 def _find_configuration_error(wanted: WantedConfiguration, view: ConfigurationView, tree: TreeView) -> str:
-    """Return why the requested configuration will not come into force, or an empty string if it still may.
+    """Return an error message if the requested configuration has failed, was replaced, or conflicts with a canary.
 
-    The result is also empty if the configuration is in force.
+    Return an empty string if the configuration is in force or may still come into force.
     """
     if view.number != wanted.number:
         return f"configuration {view.number} has replaced {wanted.number} meanwhile ({view.how} by {view.by})"
@@ -180,9 +185,9 @@ def _find_configuration_error(wanted: WantedConfiguration, view: ConfigurationVi
 
 
 def explain_late_canary(tree: TreeView, canary: Canary) -> str:
-    """Return an error with advice if more members already have the configuration than the canary allows.
+    """Return an error message if more members already run the configuration than the requested canary allows.
 
-    Return an empty string if the canary is not too late.
+    The message advises an abort or a rollback. Return an empty string if the canary is still possible.
     """
     view = tree.change
     if view is None or view.former is None or view.result in FAILED_CONFIG_OUTCOMES:
@@ -206,7 +211,7 @@ def explain_late_canary(tree: TreeView, canary: Canary) -> str:
 def _list_current_goals(
     change: RequestedChange, wanted: WantedConfiguration, tree: TreeView, *, is_canary: bool
 ) -> tuple[MemberGoal, ...]:
-    """Return the goals of a change, including goals for members that were unknown when it began."""
+    """Return a change's goals, plus goals for the members of added agents, or else the goals of its canaries."""
     # The agents choose the canaries. Whatever else the plan names waits for `promote`.
     known = () if is_canary else change.goals
     late = (
@@ -218,7 +223,10 @@ def _list_current_goals(
 
 
 def _reopen_reverted_member_goals(states: Sequence[GoalState], tree: TreeView) -> list[GoalState]:
-    """Reopen the goals of members that were restarted with the old configuration after a failed trial."""
+    """Set the restart goals of members that run the old configuration back to `OPEN`.
+
+    After a failed trial such a member may have a new process, but that does not mean that it got the change.
+    """
     unchanged = {each.member for each in tree.members if not each.is_changed and not each.job}
     return [
         replace(each, progress=GoalProgress.OPEN)
@@ -231,7 +239,10 @@ def _reopen_reverted_member_goals(states: Sequence[GoalState], tree: TreeView) -
 def _check_members_without_goal(
     wanted: WantedConfiguration, host: HostView, tree: TreeView, goals: Sequence[MemberGoal]
 ) -> list[GoalState]:
-    """Return unreached goals for other members that do not run as configured but had no goal yet."""
+    """Check the members that the change has no goal for, and return those that do not run as configured yet.
+
+    Each one gets a goal of its own, so that the command waits for it, too.
+    """
     touched = {name for agent in tree.agents for name in agent.to_replace}
     kept = (
         each.member
@@ -255,7 +266,7 @@ def _check_members_without_goal(
 
 
 def _is_replacing_or_removing_actors(tree: TreeView) -> bool:
-    """Return whether the host is still removing or replacing an actor, such as a balancer or supervisor."""
+    """Return whether any actor of the host, such as a balancer or a supervisor, is starting or stopping."""
     return any(each.state in {ActorState.STARTING, ActorState.STOPPING} for each in tree.actors)
 
 

@@ -10,9 +10,11 @@ from quaestor_actors.operations.queries.hosts import THIS_HOST, ask_hosts, fetch
 
 POLL_INTERVAL_S = 0.25
 FIRST_POLL_INTERVAL_S = 0.01
-"""The delay after the first poll of the hosts. It is short because many goals are reached at once.
+"""The seconds between the first and the second poll of the hosts while a command waits.
 
-Each further delay is twice as long, up to `POLL_INTERVAL_S`.
+The interval is short because many commands finish almost immediately. It doubles after each poll, up to
+
+`POLL_INTERVAL_S`.
 """
 
 

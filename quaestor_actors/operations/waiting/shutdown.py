@@ -26,9 +26,9 @@ from quaestor_actors.transport.running_clusters import DIRECTORY_RESTORE_TIMEOUT
 
 POLL_INTERVAL_S = 0.25
 ROOT_SILENCE_TIMEOUT_S = 15.0
-"""The seconds without an answer after which a root actor that has no launcher counts as hung.
+"""The seconds that a shutdown waits for the root actor to answer before it kills the actors.
 
-If there is a launcher, the launcher replaces a hung root.
+This applies only if the launcher is gone. A running launcher replaces a hung root actor by itself.
 """
 ROOT_REPLACEMENT_TIMEOUT_S = 30.0
 """The seconds to wait for the launcher to replace a hung root actor before the launcher is signalled."""
@@ -41,9 +41,11 @@ LAUNCHER_RUNTIME_FILES = (
 """The files that a launcher removes when its cluster stops."""
 
 WaitCallback = Callable[[str, str], None]
-"""A progress callback that receives what the shutdown is waiting for and what happens next.
+"""The type of a function that shows a shutdown's progress to the user.
 
-It is called repeatedly, and may raise an exception to abort.
+Its two arguments are texts: what the shutdown is waiting for, and what happens next. It is called repeatedly, and
+
+may raise an exception to stop the waiting.
 """
 
 
@@ -66,12 +68,12 @@ class ClusterShutdown:
     directory: Path
     """The runtime directory of the cluster."""
     with_members: bool
-    """Whether all members stop too, whatever `clusterShutdownAction` says."""
+    """Whether every member is stopped, even those that `clusterShutdownAction` would leave running."""
     force: bool
     """Whether members are killed without time to exit by themselves."""
     on_waiting: WaitCallback
     on_accepted: Callable[[], None]
-    """The callback that runs once the cluster will stop even if this command exits."""
+    """The function to call once the shutdown is accepted, and would finish even if this command exited."""
 
     def stop_and_wait(self) -> bool:
         """Stop the cluster, and return when neither its launcher nor its actors are alive.
@@ -95,12 +97,13 @@ class ClusterShutdown:
         return may_have_left_members
 
     def _stop_cluster_with_live_launcher(self, launcher: WatchedProcess) -> None:
-        """Stop a cluster whose launcher is running, by asking the root actor.
+        """Stop a cluster whose launcher is running, by sending a shutdown request to the root actor.
 
-        The root tells the launcher. The launcher gets a signal only if no root can be asked.
+        The root actor passes the request on to the launcher. Sending a signal to the launcher is only the fallback for
 
-        The launcher takes a second signal as a request to kill members at once. So two commands at the same time, or
-        one beside Ctrl+C, must not send two.
+        when no root actor can be asked, because a second signal makes the launcher kill the members at once. Two
+
+        simultaneous commands, or a command and Ctrl+C, would cause that by accident.
         """
         is_ending, attempts = False, _ShutdownAttempts()
         while not processes.wait(launcher, timeout_s=POLL_INTERVAL_S if is_ending or attempts.root_silent_since else 0):

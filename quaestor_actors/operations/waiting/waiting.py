@@ -110,16 +110,19 @@ def _list_floating_members(trees: Iterable[TreeView]) -> tuple[str, ...]:
 
 
 def _needs_unresponsive_host(name: str, where: str | None, outcome: WantedState) -> bool:
-    """Return whether a selector of floating members has to wait for a host that does not answer."""
+    """Return whether `quaestor wait` must wait for an unresponsive host although it selects floating members.
+
+    It must if the selector names a host, if it selects all members, or if the wanted state is `STOPPED`.
+    """
     return where is not None or name.lower() in ALL_SELECTORS or outcome is WantedState.STOPPED
 
 
 def _find_absent_floating_members(
     floating: Sequence[str], where: str | None, trees: Mapping[str, TreeView]
 ) -> list[WaitBlocker]:
-    """Return a blocker for each floating member that is not on any host yet.
+    """Return a blocker for each of the given floating members that no host has yet.
 
-    If one host is named, all the members are blockers for as long as that host has none of them.
+    If `where` names a host, one of the members on that host is enough. Until then all of them are blockers.
     """
     there = {each.member for host, tree in trees.items() if where in {None, host} for each in tree.members}
     absent = [name for name in floating if name not in there]

@@ -1,4 +1,4 @@
-"""The Starlette application that routes HTTP requests to API operations and builds their responses."""
+"""Builds the HTTP API's Starlette application, which passes each request to the handler of its endpoint."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ async def _handle_request(
 ) -> Response:
     """Authenticate a request, run its API operation, and return the response.
 
-    Every document, error and stream of an operation passes `filter_response` here.
+    Documents, errors and streams all go through `filter_response`, which removes what the token may not see.
     """
     token = authenticate_request(request, tokens())
     if operation.permission is ApiPermission.OPERATE and token.permission is not ApiPermission.OPERATE:

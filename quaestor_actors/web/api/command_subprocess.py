@@ -1,6 +1,8 @@
 """Runs a `quaestor` command in a subprocess, for API responses that need gRPC or validation code.
 
-The process of the API is small, and must be able to fork: gRPC, once used, would hang what it forks.
+The API's own process does not load that code, because it should stay small and must be able to fork. Once a process
+
+has used gRPC, its forked children would hang.
 """
 
 from __future__ import annotations

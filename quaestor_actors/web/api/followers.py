@@ -46,7 +46,7 @@ class EventBatch:
 
     events: Sequence[HostEvent]
     complete_until: Mapping[str, float]
-    """For each host, the time before which all events have arrived."""
+    """A timestamp for each host name. This batch and the earlier ones hold all of that host's events before it."""
 
 
 def open_cluster_events(directory: Path, selectors: Sequence[str]) -> AllHostsEventReader:
@@ -58,7 +58,10 @@ class EventFeed:
     """The shared source of new events from all hosts for the API's streaming clients."""
 
     def __init__(self, directory: Path, changes: FileChangeDispatcher) -> None:
-        """Create the feed for a cluster's runtime directory, using `changes` to watch the event files."""
+        """Create the event feed for the cluster with the given runtime directory.
+
+        `changes` is the dispatcher that notifies the feed when an event file changes.
+        """
         self._directory = directory
         self._file_changes = changes
         self._client_count = 0
@@ -69,7 +72,7 @@ class EventFeed:
         self.next_batch_number = 0
         """The sequence number that the next batch of events will get."""
         self.received_events = ReceivedEvents({})
-        """The record of received events that a fully caught-up client would have."""
+        """The record of all events that the feed has read, in the same form as a streaming client's record."""
 
     @asynccontextmanager
     async def subscribe(self) -> AsyncIterator[None]:
@@ -177,9 +180,9 @@ class RemoteOutputPoller:
         self._poll_task: asyncio.Task[None] | None = None
 
     async def fetch_output_after(self, positions: OutputPositions) -> Mapping[str, OutputReply]:
-        """Wait for the next poll, and return the other hosts' output after the given positions.
+        """Wait for the next poll of the other hosts, and return what their members wrote after the given log positions.
 
-        The result may also contain output that other clients asked for.
+        One poll serves several clients, so the result may also contain the output of members that other clients follow.
         """
         answer: asyncio.Future[Mapping[str, OutputReply]] = asyncio.get_running_loop().create_future()
         self._waiting_requests.append((positions, answer))
@@ -208,7 +211,10 @@ class RemoteOutputPoller:
 
 
 def _try_merge_output_positions(merged: dict[str, dict[str, OutputPosition]], positions: OutputPositions) -> bool:
-    """Add `positions` to `merged` unless they conflict for some member, and return whether they were added."""
+    """Add one client's log read positions to those of a shared poll, and return whether that was possible.
+
+    It is not possible if `merged` already has a different position for one of the members.
+    """
     for host, members in positions.items():
         there = merged.get(host, {})
         if any(there.get(member, position) != position for member, position in members.items()):

@@ -22,9 +22,9 @@ class RequestGuard:
     """The ASGI middleware that rejects cross-site browser requests and oversized bodies."""
 
     def __init__(self, app: ASGIApp, host_names: Sequence[str]) -> None:
-        """Wrap an application, and allow the given host names in the Host header.
+        """Wrap an ASGI application with the request checks.
 
-        Any IP address is allowed too.
+        The Host header of a request must be one of `host_names`, or any IP address.
         """
         self._app = app
         self._host_names = frozenset(each.lower() for each in host_names)

@@ -1,6 +1,8 @@
-"""The types that declare the HTTP API's operations, parameters and results.
+"""The types that declare the HTTP API's operations (endpoints), with their parameters and results.
 
-Each operation yields a route, its checks, and a part of the OpenAPI document.
+An operation's route, the checks of its requests and its part of the OpenAPI document are all derived from its
+
+declaration.
 """
 
 from __future__ import annotations
@@ -76,7 +78,9 @@ class ApiRequest:
     selectors: tuple[str, ...]
     """The selectors of the members or agents that the request is about. Empty means all members.
 
-    For a change with a limited token, `web.api.rights` narrows them.
+    If the token is limited to some agents and the request changes the cluster, `web.api.rights` narrows the selectors
+
+    to those agents.
     """
     values: ParameterValues
     """The values of the request's parameters other than `select`, by name."""
@@ -93,18 +97,18 @@ class ApiRequest:
 
 @dataclass(frozen=True, slots=True)
 class StreamResumePoint:
-    """A marker that ends a streamed message and holds the id from which a client can resume.
+    """The marker at the end of a message in a streamed response, which carries a resume token.
 
-    A client that reconnects with this text gets what follows.
+    A client that reconnects and sends this token gets the stream from this point on.
     """
 
     text: str
 
 
 StreamChunk = str | StreamResumePoint
-"""One item of a streamed response: JSON lines, or the marker that ends their message.
+"""One item that a streaming handler yields: a text of JSON lines, or a `StreamResumePoint` that ends a message.
 
-An empty string means that there is nothing new.
+An empty string means that there is nothing new to send.
 """
 
 
@@ -127,27 +131,34 @@ class ApiOperation:
     path: str
     summary: str
     handler: Callable[[ApiRequest], HandlerResult | Awaitable[HandlerResult]]
-    """The function that handles a request. A QuaestorError that it raises becomes an error response.
+    """The function that handles a request and returns its result.
 
-    A plain function runs on a thread of its own, so it may block; a coroutine function runs on the server's loop.
+    A QuaestorError from the handler becomes an error response. A plain function runs on a worker thread, so it may
+
+    block. An `async` function runs on the server's event loop.
     """
     permission: ApiPermission = ApiPermission.READ
     accepts_selectors: bool = False
     """Whether the operation is about members or agents, which the client names with `select`."""
     needs_selectors: bool = False
-    """Whether the client must send `select`, so that an empty request does not stop everything."""
+    """Whether a request must name its members or agents in the parameter `select`.
+
+    This keeps a request without parameters from acting on all members, for example stopping them.
+    """
     has_agent_parameter: bool = False
     """Whether the operation has a parameter `agent` that names the one agent it acts on."""
     parameters: Sequence[ApiParameter] = ()
     schema_name: str = ""
     """The name of the response's JSON schema in docs/schemas, without the file extension.
 
-    A limited token may use the operation only if `core.access.limited_answers` has a rule for that schema.
+    A token that is limited to some agents may use the operation only if `core.access.limited_answers` has a rule for
+
+    filtering documents of that schema.
     """
     media_types: Sequence[str] = (JSON_MEDIA_TYPE,)
-    """The media types that the response can have.
+    """The media types in which the operation can respond.
 
-    All but JSON are streams, and the schema describes each of their lines.
+    Every type other than `application/json` is a stream, in which each line follows the response's JSON schema.
     """
     success_statuses: Sequence[tuple[int, str]] = ((200, "The document."),)
     """The HTTP status codes of the operation's regular responses, each with its description.
@@ -155,7 +166,10 @@ class ApiOperation:
     The status codes of errors are the same for all operations.
     """
     is_cluster_independent: bool = False
-    """Whether the response is the same in every cluster, and so needs no filtering for limited tokens."""
+    """Whether the response contains no data about the cluster.
+
+    Such a response needs no filtering for tokens that are limited to some agents.
+    """
 
 
 def parse_text(value: Json) -> str:

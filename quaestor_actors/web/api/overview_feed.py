@@ -31,9 +31,9 @@ if TYPE_CHECKING:
 MIN_HOST_REQUEST_INTERVAL_S = 0.03
 """The minimum seconds between two update requests to a host. Changes within that time are batched."""
 IDLE_FEED_TIMEOUT_S = 15.0
-"""The seconds that the overview feed keeps running after its last client has left.
+"""The seconds that the overview feed keeps polling the hosts after its last client has left.
 
-A page that is hidden or reloaded soon asks again.
+The delay avoids a cold start when a dashboard is reloaded, or hidden only briefly.
 """
 
 _snapshot_numbers = count()
@@ -49,7 +49,7 @@ class OverviewSnapshot:
         self._encoded_diffs: dict[int, str] = {}
 
     def encode_diff_since(self, before: OverviewSnapshot, head: OverviewHeaderFields) -> str:
-        """Return a JSON object with the fields of `head` and the changes since an earlier snapshot."""
+        """Return the changes since the snapshot `before` as a JSON text that begins with the header fields `head`."""
         number = before._sequence_number
         if number not in self._encoded_diffs:
             found = {**head, **diff_overviews(before.document, self.document)}
@@ -64,9 +64,9 @@ class OverviewFeed:
     """
 
     def __init__(self, directory: Path, hosts: Sequence[str]) -> None:
-        """Create the feed for a cluster's runtime directory and host names.
+        """Create the overview feed for the cluster with the given runtime directory.
 
-        A single-host cluster has one empty name.
+        `hosts` holds the names of the cluster's hosts. For a single-host cluster it holds only an empty string.
         """
         self._directory, self._hosts = directory, hosts
         self._own_host = ""

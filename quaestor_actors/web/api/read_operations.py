@@ -1,4 +1,4 @@
-"""The read-only operations of the HTTP API."""
+"""Declares and handles the HTTP API's read-only endpoints, such as `/v1/status` and `/v1/history`."""
 
 from __future__ import annotations
 

@@ -1,9 +1,12 @@
-"""Tracks the events that a streaming client has received, so that it can resume without gaps.
+"""Tracks the events that a streaming client has received, so that it can reconnect without missing any.
 
-The record is a text, the resume token, which is valid at any host and after any restart.
+The client gets this record as a resume token, which is valid on any host and after any restart.
 
-Events of different writers do not come in the order of their times, so the time of the last one is not enough. The text
-has, for each host, a time before which the client has got everything, and a digest of each later event that it has got.
+Events from different writers do not arrive in the order of their timestamps, so the last timestamp is not enough to
+
+resume from. The token therefore holds a cut-off time for each host, before which the client has received every
+
+event, and a digest of each event that it has received after that time.
 """
 
 from __future__ import annotations
@@ -20,7 +23,7 @@ _EVENT_DIGEST_BYTES = 6
 _MAX_DIGESTS_IN_RESUME_TOKEN = 500
 """The maximum number of event digests in a resume token, which must fit into an HTTP header.
 
-If there are more events within some seconds, a client that reconnects may get some of them twice, and misses none.
+After a burst of more events than this, a client that reconnects may get some events twice, but misses none.
 """
 
 
@@ -28,15 +31,17 @@ class ReceivedEvents:
     """The record of which events one streaming client has already received."""
 
     def __init__(self, since: Mapping[str, float], digests: Iterable[bytes] = ()) -> None:
-        """Create the record from a time per host up to which all events were received, and later digests.
+        """Create a tracker from what the client has already received.
 
-        The times are in seconds since the epoch. The digests are those of events received after these times.
+        `since` holds a cut-off time for each host, in seconds since the epoch, before which the client has every event.
+
+        `digests` identifies the events that it has received after these times.
         """
         self.since = dict(since)
         self._events_by_digest: dict[bytes, tuple[str, float]] = dict.fromkeys(digests, ("", math.inf))
-        """The host and time of each received event that may be read again, by the event's digest.
+        """The host and timestamp of each event received after the cut-off times, by the event's digest.
 
-        Both are unknown for a digest that was parsed from a resume token.
+        It serves to drop duplicates. A digest that comes from a resume token has no known host or timestamp.
         """
 
     def copy(self) -> ReceivedEvents:
@@ -60,18 +65,18 @@ class ReceivedEvents:
         return events
 
     def record_and_return_missed(self, events: Iterable[HostEvent]) -> list[HostEvent]:
-        """Record past events as received, and return those that the client missed while it was away.
+        """Record re-read past events as received, and return those that the client missed while disconnected.
 
-        The client may have received the first ones long ago.
+        Events before their host's cut-off time are skipped, because the client has had them already.
         """
         return self.record_and_return_new(
             host_event for host_event in events if host_event.event.at >= self.since.get(host_event.host, 0.0)
         )
 
     def forget_events_before(self, since: Mapping[str, float]) -> None:
-        """Forget the events before the given time of each host.
+        """Move each host's cut-off time to the one in `since`, and drop the digests of older events.
 
-        They cannot come again, because all events before these times have arrived.
+        Those digests are no longer needed to detect duplicates, because all events before these times have arrived.
         """
         self.since |= since
         self._events_by_digest = {
@@ -79,7 +84,7 @@ class ReceivedEvents:
         }
 
     def to_resume_token(self) -> str:
-        """Serialize this record as a resume token that `parse_received_events` can read."""
+        """Return a resume token, from which `parse_received_events` rebuilds the tracker when the client reconnects."""
         digests = b"".join(list(self._events_by_digest)[-_MAX_DIGESTS_IN_RESUME_TOKEN:])
         since = {host: round(at, 3) for host, at in self.since.items()}
         return json.dumps({"since": since, "got": b64encode(digests).decode()}, separators=(",", ":"))

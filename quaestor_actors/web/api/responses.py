@@ -45,14 +45,14 @@ def coalesce_requests(
 ) -> Callable[[ApiRequest], Awaitable[Response]]:
     """Wrap a handler so that identical concurrent requests share one response.
 
-    A response is never older than its request: a client that comes while one is being made gets the next one. So a
+    A request that arrives while a response is being computed waits for the next computation. That way a
     client that has changed the cluster sees the change.
 
     Args:
         answer: returns the document for a request; it may block.
     """
     pending_responses: dict[Hashable, asyncio.Future[Response]] = {}
-    """The queued responses whose computation has not started yet, by the key of their request."""
+    """The future responses that new identical requests can still share, because their computation has not begun."""
     locks: WeakValueDictionary[Hashable, asyncio.Lock] = WeakValueDictionary()
 
     async def build_response(api_request: ApiRequest, request_key: Hashable) -> Response:

@@ -34,9 +34,9 @@ from quaestor_actors.web.api.responses import DocumentResponse, build_json_respo
 def check_token_rights(
     operation: ApiOperation, token: ApiToken, selectors: Sequence[str], hosts: Sequence[str]
 ) -> None:
-    """Reject a request that its token is not allowed to send because it is limited to other agents.
+    """Reject a request with HTTP 403 if its token is limited to some agents, and it asks for more than those.
 
-    The rejection does not depend on which agents exist.
+    The check ignores which agents exist, so a rejection reveals nothing about them.
 
     Args:
         operation: the requested operation.
@@ -76,11 +76,11 @@ def resolve_running_selectors(api_request: ApiRequest) -> tuple[str, ...]:
 
 
 def resolve_log_and_event_selectors(api_request: ApiRequest) -> tuple[str, ...]:
-    """Return the selectors for reading logs or events, with `all` narrowed to the token's agents.
+    """Return the selectors for reading logs or events, with `all` narrowed to the agents that the token allows.
 
-    A request without selectors is treated like `all`.
+    A request without selectors is treated like `all`. Narrowing before the read means that the parameter `lines` counts
 
-    So `lines` counts only their records, and the records of others are not read in vain.
+    only records that the client may see, and that other agents' records are not read at all.
     """
 
     def list_token_agents(_host: str | None) -> list[str]:

@@ -38,7 +38,7 @@ from quaestor_actors.web.api.app import build_application
 from quaestor_actors.web.observations import collect_host_facts
 
 MAX_CLIENTS = 500
-"""The maximum number of simultaneous clients. A process may usually open 1,024 files."""
+"""The maximum number of simultaneous clients, chosen to stay below the usual limit of 1,024 open files."""
 LISTEN_BACKLOG = 128
 """The number of connections that may wait to be accepted."""
 REQUEST_TIMEOUT_S = 20.0
@@ -118,7 +118,7 @@ class ApiServer:
     async def collect_host_facts(self) -> HostFacts:
         """Collect this host's warnings and peer groups on a worker thread.
 
-        The supervision tree does not know them.
+        The dashboard needs them in addition to the supervision tree, which does not contain them.
         """
         return await run_in_threadpool(collect_host_facts, self._directory)
 
@@ -144,9 +144,11 @@ class ApiServer:
 
 
 def _handle_loop_exception(crash_handler: Any, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-    """Log an error of a client connection, and pass errors of tasks and futures to the crash handler.
+    """Handle an exception that the event loop reports: only log it if it comes from a client's connection.
 
-    Otherwise a client could end this process, and the streams of all others.
+    Otherwise one client could crash this process and end all other clients' streams. Exceptions from tasks and futures
+
+    go to `crash_handler`.
     """
     if "future" in context or "task" in context:
         crash_handler(loop, context)

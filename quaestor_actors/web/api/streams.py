@@ -1,4 +1,4 @@
-"""The API operations that return or stream events and member output."""
+"""Declares and handles `/v1/events` and `/v1/logs`, which return or stream events and members' output."""
 
 from __future__ import annotations
 
@@ -70,9 +70,9 @@ MAX_LINE_BYTES = 1 << 18
 _MAX_RESUME_POINT_BYTES = 1 << 20
 """The maximum size of the resume point that a client sends, after decompression."""
 _OUTPUT_CHUNK_CHARS = 65536
-"""The number of characters of output that are collected before a chunk is sent.
+"""The number of characters of member output that are collected before they are sent as one chunk.
 
-A chunk for each line would take most of the time.
+Sending each line as a chunk of its own would cost more time than everything else.
 """
 _BROWSER_RETRY_MS = 1000
 """The milliseconds after which a browser reconnects to a broken event stream.
@@ -82,9 +82,9 @@ Its default is some seconds.
 _NDJSON_MEDIA_TYPE, _SSE_MEDIA_TYPE = "application/x-ndjson", "text/event-stream"
 STREAM_MEDIA_TYPES = (_NDJSON_MEDIA_TYPE, _SSE_MEDIA_TYPE)
 _STREAM_HEADERS = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
-"""The HTTP headers of every streamed response.
+"""The HTTP headers of every streamed response, which turn off caching and proxy buffering.
 
-The second one keeps nginx from buffering it: https://nginx.org/en/docs/http/ngx_http_proxy_module.html
+`X-Accel-Buffering` is for nginx: https://nginx.org/en/docs/http/ngx_http_proxy_module.html
 """
 
 T = TypeVar("T")
@@ -310,9 +310,9 @@ def _encode_output_chunks(found: Iterable[OutputLines]) -> Iterator[str]:
 
 
 def _encode_output_positions(positions: Mapping[str, OutputPosition]) -> str:
-    """Encode the members' read positions as a compressed resume token for `_decode_output_positions`.
+    """Encode how far a client has read each member's log as a resume token, which `_decode_output_positions` reads.
 
-    The positions of a thousand members must fit into a header.
+    The token is compressed, because it must fit into an HTTP header even with a thousand members.
     """
     found = {
         # A client that reconnects gets an unfinished line from its beginning.

@@ -1,4 +1,7 @@
-"""The API operations that change a cluster. A response can wait until the change is complete."""
+"""Declares and handles the HTTP API's endpoints that change a cluster, such as `/v1/restart` and `/v1/apply`.
+
+With the parameter `wait`, the response is delayed until the change is complete.
+"""
 
 from __future__ import annotations
 
@@ -61,8 +64,9 @@ if TYPE_CHECKING:
 HTTP_CHANGE_DONE, HTTP_CHANGE_IN_PROGRESS, HTTP_CHANGE_TIMED_OUT, HTTP_CHANGE_FAILED = 200, 202, 417, 424
 """The HTTP status codes for the outcomes of a request that changes the cluster.
 
-Programs such as curl repeat a request after 408 and most codes from 500 on: members would restart twice, and a rollback
-would go back to where it came from.
+Timeouts and failures avoid 408 and the 5xx codes, because clients such as curl retry after most of them. A retry
+
+would restart members twice, or undo a rollback by rolling back again.
 """
 
 MAX_WAIT_PARAMETER_S = 86_400.0
@@ -273,7 +277,7 @@ def _build_rollback_request(api_request: ApiRequest) -> ConfigurationRequest:
 
 
 def _build_rollout(api_request: ApiRequest, request: ConfigurationRequest) -> HostRollout:
-    """Return the rollout of a configuration to the hosts that the request names, or to this host."""
+    """Return the `HostRollout` that sends a configuration request to the named hosts, or else to this host."""
     if not (named := api_request.values["hosts"]):
         return HostRollout(directory=api_request.directory, request=request)
     rollout = begin_host_rollout(api_request.directory, ",".join(named), request)

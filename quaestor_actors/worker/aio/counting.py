@@ -52,10 +52,10 @@ class CountRequests(grpc.aio.ServerInterceptor):
 
 
 def get_call_task() -> asyncio.Task[Any]:
-    """Return the task in which gRPC runs the current call. Only an interceptor may call this.
+    """Return the asyncio task in which gRPC runs the current call. Call this only from an interceptor.
 
-    gRPC runs a call's interceptors, its coroutine and the sending of its responses in one task, and cancels the task
-    with the call. So the call ends when the task ends.
+    gRPC runs the interceptors, the method and the sending of the responses in this one task, and cancels the task with
+    the call. So a callback for the end of the task tells when the call has ended.
     """
     task = asyncio.current_task()
     if task is None:

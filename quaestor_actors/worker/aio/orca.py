@@ -1,4 +1,4 @@
-"""ORCA load reports for asyncio servers, in the trailers of responses and as a separate stream."""
+"""Sends ORCA load reports from asyncio servers, both in the trailers of responses and as a stream."""
 
 from __future__ import annotations
 
@@ -22,8 +22,9 @@ from quaestor_actors.worker.results import CallOutcomeRecorder
 class _LoadReportingContext:
     """Wraps a call's gRPC context to count its outcome and add the ORCA load report to its trailers.
 
-    gRPC sends the response of an aborted call at once, so this replaces the methods that matter. The context of a
-    method that runs on a thread cannot tell its code and its metadata, so they are kept here.
+    It overrides `abort`, because gRPC sends the response of an aborted call at once. It also remembers the status code
+    and the trailers that the method sets, because they cannot be read back from the context of a method that runs on a
+    thread.
     """
 
     def __init__(self, context: Any, load: ServiceLoad, trailer: OrcaTrailer) -> None:

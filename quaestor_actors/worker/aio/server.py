@@ -203,7 +203,8 @@ class AdmissionInterceptor(grpc.aio.ServerInterceptor):
     def __init__(self, *, limit: int | None, counters: Sequence[CountRequests]) -> None:
         """Store the limit on concurrent requests, where None means no limit.
 
-        The counters count the requests beyond the limit as failed.
+        `counters` are the server's `CountRequests` interceptors. They count each request that the limit refuses as
+        failed.
         """
         self._limit = math.inf if limit is None else limit
         self._counters = counters

@@ -1,7 +1,8 @@
-"""The types of the JSON documents that `-o json`, `-o yaml` and the HTTP API write.
+"""The TypedDicts for the JSON documents that `-o json`, `-o yaml` and the HTTP API write.
 
-docs/schemas explains their fields.
+docs/schemas explains their fields. Times are strings, as `format_timestamp` writes them.
 
-Import these modules only under `TYPE_CHECKING`, and write a document as a dict literal: mypy then checks its keys, and
-no command takes longer to start. The literal decides the order of the keys. Times are text, from `format_timestamp`.
+Import these modules only under `TYPE_CHECKING`, so that they do not slow down the start of a command. Build each
+
+document as a dict literal: mypy checks its keys, and the literal sets their order in the output.
 """

@@ -98,9 +98,9 @@ class LocationErrorsDocument(ErrorRateFields):
 
 
 class HostReachabilityFields(ClusterHostField, total=False):
-    """The JSON fields that name the explained item's host and say whether that host answers.
+    """The JSON fields of `quaestor explain` that name a member's or actor's host and say if it answers.
 
-    They are missing if the cluster has a single host.
+    Both fields are omitted if the cluster has a single host.
     """
 
     is_current: bool
